@@ -19,6 +19,7 @@ from millpond import (
     TerminalError,
     current_job,
 )
+from millpond._operation import run as run_operation
 from millpond.testing import TestJob, TestServer
 
 
@@ -207,6 +208,41 @@ def test_a_waiting_caller_can_be_found_timed_out_and_retried(local, drain, millp
     child.job(called.id).send_signal("go", 7)
     drain()
     assert handle.result(0) == 7
+
+
+@pytest.mark.parametrize("state", ["failed", "cancelled"])
+def test_the_error_of_an_existing_job_says_that_it_is_no_child(local, drain, state):
+    child = local.queue_task("child", retry_limit=0)(lambda: 1 / 0)
+    parent = local.queue_task("parent")(lambda id: current_job().call("child", child.using(id=id).prepare()))
+    existing = child.enqueue()
+    if state == "cancelled":
+        existing.cancel()
+    joined = parent.enqueue(existing.id)
+    own = parent.enqueue("a" * 32)
+    drain()
+    message = failure(joined)["message"]
+    assert state in message and "existing" not in failure(own)["message"]
+    assert message.endswith("; it is an existing job with the same ID or key, so retry or delete it first")
+
+
+def test_a_result_beyond_the_limit_fails_the_caller_by_the_calls_name(local, drain):
+    queue = local.job_queue("remote")
+
+    @local.task(retry_limit=3)
+    def parent():
+        with pytest.raises(TerminalError):
+            current_job().call("large", queue.prepare(None))
+
+    handle = parent.enqueue()
+    drain()
+    # A Python child would fail instead. A TypeScript worker completes it in this way.
+    [child] = queue.fetch()
+    ending = {"id": child.id, "lease_generation": child.raw["lease_generation"], "output_error": "it has 2 MiB"}
+    run_operation(local._client.connection.request("POST", "/jobQueues/remote:complete", {"jobs": [ending]}))
+    drain()
+    reason = handle.steps()[0].call["error"]
+    assert "it has 2 MiB" in reason and failure(handle)["message"] == f"call 'large': {reason}"
+    assert handle.get().retry_count == 0
 
 
 def test_result_in_a_task_warns_once(local, drain, logged):

@@ -180,6 +180,8 @@ class World(Simulation):
     def ends_with(self, settlement):
         errors = roots(self.execution.error) if self.execution.error else []
         self.oracle.expect(all(isinstance(each, EXPECTED) for each in errors), repr(errors))
+        if errors and all(isinstance(each, CallError | CallTimeoutError) for each in errors):
+            self.oracle.expect(settlement.verb == "terminal", f"a retry is spent on {errors}")
         signals = [outcome for _, outcome in self.oracle.seen if outcome[0] == "signal"]
         self.oracle.expect(len(signals) == len(set(signals)), f"a signal arrived twice: {signals}")
         # A wait that the task has abandoned, or that only an earlier attempt reached, can keep its signal.
@@ -339,7 +341,7 @@ class World(Simulation):
     async def run_wrap(self, site, *branches):
         try:
             await self.run_sequence(site, *branches)
-        except Declined as error:
+        except (Declined, CallError, CallTimeoutError) as error:
             raise Wrapped from error
 
     async def run_finally(self, site, body, handler):

@@ -12,6 +12,7 @@ from .request import CallRequest
 
 # Each caller adds to the message of the error that it passes on.
 _ENDING_LENGTH_MAX = 2000
+_EXISTING = "; it is an existing job with the same ID or key, so retry or delete it first"
 
 
 class UnusableOutcome(Exception):
@@ -63,8 +64,9 @@ def _value(request: CallRequest, failed_count: int, child: Wire) -> Any:
         except Exception as mismatch:  # noqa: BLE001 - a model's own validator can raise anything
             raise UnusableOutcome(f"{subject} completed, but its {mismatch}") from None
     count = f" ({failed_count} jobs did not complete)" if failed_count > 1 else ""
+    advice = _EXISTING if child.get("existing") and child["state"] in ("failed", "cancelled") else ""
     error = CallError(
-        f"{subject} {_shortened(ending_text(child))}{count}",
+        f"{subject} {_shortened(ending_text(child))}{count}{advice}",
         call=request.name,
         output=output,
         failed_count=failed_count,

@@ -34,6 +34,8 @@ def run_call(steps: Steps, lane: Lane, request: CallRequest) -> Operation[Any]:
         if isinstance(outcome, Exception):
             steps.failures.add(call, outcome)
             raise outcome
+        if call.state == "failed":
+            steps.failures.note_returned(call, outcome)
     except asyncio.CancelledError:
         yield from lane.deliver_cancellation(call)
         if steps.gate.is_open:

@@ -1,10 +1,12 @@
 """Tells whether unwinding a task could undo its stored steps, as the rollback of a transaction around them would."""
 
+import asyncio
 import dis
 import functools
 import itertools
 import sys
-from collections.abc import Iterable
+import traceback
+from collections.abc import Iterable, Iterator
 from types import CodeType, FrameType
 
 from .._step_call import StepCall
@@ -31,6 +33,21 @@ def can_unwind(branches: Branches | None, calls: Iterable[Call]) -> bool:
     return not any(_may_undo(_outside_step(frames_of(each))) for each in tasks if each)
 
 
+def can_see_error(task: asyncio.Task[object]) -> bool:
+    """Returns whether an error raised here, in the running task, would pass one of its `try` or `with` blocks."""
+    root = getattr(task.get_coro(), "cr_frame", None)
+    for frame, _ in traceback.walk_stack(sys._getframe(1)):
+        if _is_application(frame) and any(_handlers(frame.f_code, frame.f_lasti)):
+            break
+        if frame is root:
+            return False
+    return True
+
+
+def _is_application(frame: FrameType) -> bool:
+    return not str(frame.f_globals.get("__name__")).startswith(("millpond.", "asyncio."))
+
+
 def _outside_step(frames: list[FrameType]) -> Iterable[FrameType]:
     return itertools.takewhile(lambda frame: frame.f_code is not StepCall.arun.__code__, frames)
 
@@ -39,13 +56,18 @@ def _may_undo(frames: Iterable[FrameType]) -> bool:
     return any(
         "commit" in frame.f_code.co_names or _has_clean_up(frame.f_code, frame.f_lasti)
         for frame in frames
-        if not str(frame.f_globals.get("__name__")).startswith(("millpond.", "asyncio."))
+        if _is_application(frame)
     )
 
 
 @functools.lru_cache(maxsize=256)
 def _has_clean_up(code: CodeType, offset: int) -> bool:
     """Returns whether an instruction is inside a `with`, or a `try` that has a `finally` or catches everything."""
+    return not all(map(_names_its_errors, _handlers(code, offset)))
+
+
+def _handlers(code: CodeType, offset: int) -> Iterator[list[dis.Instruction]]:
+    """Yields the code that handles an error for each `try` and `with` around an instruction."""
     bytecode = dis.Bytecode(code)
     entries = list(getattr(bytecode, "exception_entries", ()))
     # The code of each handler is itself covered by the next outer one.
@@ -53,9 +75,8 @@ def _has_clean_up(code: CodeType, offset: int) -> bool:
         entries.remove(entry)
         offset = entry.target
         first, *rest = (each for each in bytecode if each.offset >= offset)
-        if first.opname == "PUSH_EXC_INFO" and not _names_its_errors(rest):
-            return True
-    return False
+        if first.opname == "PUSH_EXC_INFO":
+            yield rest
 
 
 def _names_its_errors(handler: list[dis.Instruction]) -> bool:

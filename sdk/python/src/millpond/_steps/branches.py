@@ -95,13 +95,26 @@ def has_unread_exception(task: asyncio.Task[Any] | None) -> bool:
 
 def has_outlived_gather(task: asyncio.Task[Any] | None) -> bool:
     """Returns whether only a `gather` that has already raised refers to the task."""
-    joins = [
+    joins = _gathers(task)
+    return bool(joins) and all(asyncio.isfuture(join) and join.done() for join in joins)
+
+
+def owning_gather(task: asyncio.Task[Any]) -> asyncio.Future[Any] | None:
+    """Returns the `gather` that has created the task from a coroutine, so that no other code can await it."""
+    joins = _gathers(task)
+    # `gather` clears this flag only on the tasks that it creates.
+    is_private = len(joins) == 1 and not getattr(task, "_log_destroy_pending", True)
+    return joins[0] if is_private and asyncio.isfuture(joins[0]) else None
+
+
+def _gathers(task: asyncio.Task[Any] | None) -> list[Any]:
+    """Returns for each of the task's callbacks the future of its `gather`, or None."""
+    return [
         inspect.getclosurevars(callback).nonlocals.get("outer")
         if inspect.isfunction(callback) and callback.__module__ == "asyncio.tasks"
         else None
         for callback, _ in _callbacks(task)
     ]
-    return bool(joins) and all(asyncio.isfuture(join) and join.done() for join in joins)
 
 
 def _callbacks(future: object) -> list[tuple[object, Context]]:

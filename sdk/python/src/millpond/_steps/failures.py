@@ -6,15 +6,17 @@ import traceback
 from collections.abc import Iterator
 from contextlib import suppress
 from types import FrameType
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from .._errors import MillpondError, SnoozeError, TerminalError, leaves
+from .._errors import CallError, MillpondError, SnoozeError, TerminalError, chosen_outcome, leaves
 from .._operation import Operation
 from .._records import Wire
 from .._wire.stored_error import message_of
-from .branches import has_unread_exception
+from .blocks import can_see_error
+from .branches import has_unread_exception, owning_gather
 from .call import Call, replay_of
 from .gate import Gate
+from .journal import Journal
 from .replayed_error import is_unknown
 from .store import InlineSteps, ServerSteps, StaleLease
 from .writer import Write, Writer
@@ -34,12 +36,17 @@ class Blame(NamedTuple):
 
 
 class Failures:
-    def __init__(self, gate: Gate, writer: Writer, store: InlineSteps | ServerSteps) -> None:
+    def __init__(self, gate: Gate, journal: Journal, writer: Writer, store: InlineSteps | ServerSteps) -> None:
         self._gate = gate
+        self._journal = journal
         self._writer = writer
         self._store = store
         self._calls: list[Call] = []
         self._by_error: dict[int, Call] = {}
+        self._returned: list[CallError] = []
+        """Keeps their IDs from being reused."""
+        self._held: dict[Call, asyncio.Future[Any]] = {}
+        """The failed calls whose error this `gather` has kept from the task's code, at the start of every later step."""
         self._followed: set[Call | None] = set()
         self._unseen: set[Call] = set()
         self._retried: set[Call] = set()
@@ -55,6 +62,22 @@ class Failures:
             self._interrupted = call
         elif self._gate.context._has_ended:
             self._unseen.add(call)
+        elif call.key.kind == "call" and call.task:
+            gather = owning_gather(call.task)
+            if gather and not can_see_error(call.task):
+                with self._gate.lock:
+                    self._held[call] = gather
+
+    def note_returned(self, call: Call, values: list[object]) -> None:
+        """Takes the result of a call with `return_exceptions`."""
+        errors = [value for value in values if isinstance(value, CallError)]
+        self._returned += errors
+        self._by_error |= {id(error): call for error in errors}
+
+    def note_start(self) -> None:
+        """Notes a step of any kind, new or replayed. It may compensate for the errors of any `gather` that has ended."""
+        if self._held:
+            self._held = {call: gather for call, gather in self._held.items() if not gather.done()}
 
     def note_step(self, call: Call) -> None:
         self._followed.add(call.after)
@@ -70,8 +93,9 @@ class Failures:
         return any(call and call.key.kind == "run" and call.state == "absent" for call in calls)
 
     def is_final(self, error: BaseException) -> bool:
+        """Returns whether an automatic retry would only get the same failures again."""
         calls = self._passed_on(error)
-        return bool(calls) and all(call.entry.get("final") for call in calls)
+        return bool(calls) and all(call.key.kind == "call" or call.entry.get("final") for call in calls)
 
     def is_replayed(self, error: BaseException) -> bool:
         return any(call.is_replayed for call in self._passed_on(error))
@@ -100,7 +124,8 @@ class Failures:
         calls = self._passed_on(error)
         is_final = self.is_final(error)
         is_terminal = not context._rules.retries(error)
-        repeated = [call for call in calls if _is_repeated(call, is_terminal)]
+        ends_job = (is_terminal or is_final) and not isinstance(chosen_outcome(error), SnoozeError)
+        repeated = [call for call in calls if self._is_repeated(call, is_terminal, ends_job)]
         unknown = [call for call in repeated if is_unknown(call.error)]
         is_old = [call in unknown or _is_from_earlier_attempt(call, context.retry_count) for call in repeated]
         # `retry_on` may list the class that is missing.
@@ -119,7 +144,21 @@ class Failures:
         self._calls.clear()
         self._expected.clear()
         self._by_error.clear()
+        self._returned.clear()
+        self._held.clear()
         return errors
+
+    def _is_repeated(self, call: Call, is_terminal: bool, ends_job: bool) -> bool:
+        """Returns whether the next run repeats a call whose error was passed on."""
+        if call.key.kind == "call":
+            return ends_job and not self._stands(call)
+        if call.state == "timed_out":
+            return is_terminal and not self._stands(call)
+        return not call.entry.get("final")
+
+    def _stands(self, call: Call) -> bool:
+        """Returns whether a step may depend on a timeout or a failed call, as may one that this run has not reached."""
+        return bool(call.entry.get("order")) and (call not in self._held or self._journal.has_unclaimed_entries)
 
     def _show(self, writes: list[Write]) -> Operation[None]:
         """No later run depends on these writes, so their failure does not change the attempt's outcome."""
@@ -139,7 +178,12 @@ class Failures:
                     "earlier work, make the failure final with job.using(retries=…)"
                 )
         stored = [call for call in calls or self._calls if call.is_replayed or call.key.kind != "run"]
-        if stored and not repeated and not has_run_steps:
+        if standing := [call for call in calls if call.key.kind == "call" and self._stands(call)]:
+            self._writer.warn(
+                f"a retry will not reopen call {standing[0].key.name!r}, because a later step may depend on its "
+                "failure; retry(discard_steps=True) runs the job from the start"
+            )
+        elif stored and not repeated and not has_run_steps:
             last = stored[-1]
             if last.key.kind == "run" or last.entry.get("order") != 0:
                 remedy = "no retry repeats; retry(discard_steps=True) runs the job from the start"
@@ -215,13 +259,6 @@ def _is_raised_by_task(error: BaseException, module: str | None) -> bool:
         module = next((name for name in modules if name.partition(".")[0] not in _CALLERS_OF_TASKS), None)
     frame = _raising_frame(error)
     return frame is not None and frame.f_globals.get("__name__") == module
-
-
-def _is_repeated(call: Call, is_terminal: bool) -> bool:
-    """Returns whether the next run repeats a call whose error was passed on."""
-    if call.state == "timed_out" or call.key.kind == "call":
-        return is_terminal and not call.entry.get("order")
-    return not call.entry.get("final")
 
 
 def _is_from_earlier_attempt(call: Call, attempt: int) -> bool:

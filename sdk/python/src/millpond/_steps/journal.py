@@ -54,6 +54,10 @@ class Journal:
             self._expected.pop()
         return bool(self._expected) and self._expected[-1][0] < below
 
+    @property
+    def has_unclaimed_entries(self) -> bool:
+        return bool(self._entries)
+
     def is_repeated(self, key: StepKey) -> bool:
         return key.occurrence > 1 or key._replace(occurrence=2) in self._entries
 

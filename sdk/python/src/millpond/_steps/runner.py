@@ -42,7 +42,7 @@ class Steps:
         self.journal = Journal(listing)
         self.writer = Writer(self.gate, store, listing)
         self.suspension = Suspension(self.gate, self.journal, self.writer, store)
-        self.failures = Failures(self.gate, self.writer, store)
+        self.failures = Failures(self.gate, self.journal, self.writer, store)
         self.repeats = Repeats(context.id, store.scope, self.journal, self.writer)
         self._lanes: dict[object, Lane] = {}
         self._has_run_steps = False
@@ -74,6 +74,7 @@ class Steps:
         while True:
             with self.gate.lock:
                 if self.gate.is_open:
+                    self.failures.note_start()
                     task = current_task() if isinstance(lane, LoopLane) else None
                     return [self.journal.open(kind, name, lane.after, task) for name in names]
                 self.suspension.note_late_branch()
