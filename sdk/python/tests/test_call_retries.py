@@ -7,7 +7,7 @@ import pytest
 from simulation import Simulation
 from support import failure
 
-from millpond import CallError, CallTimeoutError, SnoozeError, current_job
+from millpond import CallError, CallTimeoutError, RetryAfterError, SnoozeError, current_job
 
 
 class Tree:
@@ -204,3 +204,16 @@ def test_a_wrapped_timeout_is_reopened_only_by_a_manual_retry(wrapper, has_step,
     world.skip()
     assert (world.run(), "superseded" in world.journal.steps[0]) == (verb, is_reopened)
     assert any("will not reopen call 'late'" in line for line in world.logs) == has_step
+
+
+def test_the_failure_of_a_fallback_is_retried(local, drain):
+    async def body(tree):
+        try:
+            return await tree.call("first", "bad")
+        except CallError:
+            if current_job().retry_count == 0:
+                raise RetryAfterError("the fallback is busy", delay=0) from None
+            return "fallback"
+
+    tree = Tree(local, drain, body)
+    assert (tree.root.result(0), tree.runs) == ("fallback", {"bad": 1})

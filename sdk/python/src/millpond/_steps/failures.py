@@ -95,7 +95,9 @@ class Failures:
     def is_final(self, error: BaseException) -> bool:
         """Returns whether an automatic retry would only get the same failures again."""
         calls = self._passed_on(error)
-        return bool(calls) and all(call.key.kind == "call" or call.entry.get("final") for call in calls)
+        # An error that is only raised in a call's `except` block may be that of a fallback, which a retry can fix.
+        causes = {call for call in self._search(error, set(), is_explicit=True) if call.key.kind == "call"}
+        return bool(calls) and all(call in causes or call.entry.get("final") for call in calls)
 
     def is_replayed(self, error: BaseException) -> bool:
         return any(call.is_replayed for call in self._passed_on(error))
@@ -219,7 +221,7 @@ class Failures:
                     return call
         return None
 
-    def _search(self, error: BaseException | None, seen: set[int]) -> Iterator[Call]:
+    def _search(self, error: BaseException | None, seen: set[int], *, is_explicit: bool = False) -> Iterator[Call]:
         while error is not None and id(error) not in seen:
             seen.add(id(error))
             # Each task and `gather` on the way can replace a CancelledError.
@@ -228,8 +230,8 @@ class Failures:
                 yield call
                 return
             for member in error.exceptions if isinstance(error, BaseExceptionGroup) else ():
-                yield from self._search(member, seen)
-            error = _replaced_error(error) if error.__cause__ is None else error.__cause__
+                yield from self._search(member, seen, is_explicit=is_explicit)
+            error = _replaced_error(error) if error.__cause__ is None and not is_explicit else error.__cause__
 
 
 def _replaced_error(error: BaseException) -> BaseException | None:
