@@ -3,15 +3,20 @@
 pub mod batch;
 pub mod call;
 pub mod declaration;
+mod schedule;
+mod search;
 pub mod step;
 
-use crate::limits::{ANNOTATION_VALUE_BYTES_MAX, ANNOTATIONS_MAX, LEASED_MAX, PAGE_TOKEN_BYTES_MAX};
+pub use schedule::{SCHEDULE, UNSCHEDULE};
+pub use search::{CHANGE_ALL, FIND, FIND_ALL, PURGE, REDRIVE};
+
+use crate::limits::{ANNOTATION_VALUE_BYTES_MAX, ANNOTATIONS_MAX, LEASED_MAX};
 use crate::shape::Shape::{
     self, Boolean, Counter, Duration, Generation, Integer, Json, List, Map, Object, QueueId, Signed, Text,
     Time, Uuid, Word,
 };
-use crate::shape::{Field, clearable, filters, optional, required};
-use crate::words::{JobState, Missed, OnParentFailure, Policy};
+use crate::shape::{Field, clearable, optional, required};
+use crate::words::{JobState, OnParentFailure, Policy};
 
 /// The largest request body.
 pub const BODY_BYTES_MAX: usize = 16 << 20;
@@ -400,92 +405,6 @@ pub const UPDATE: Shape = Object(&[&[
     ),
 ]]);
 
-const CONTAINED: Field =
-    optional("data", OUTPUT, "Only jobs whose payload contains this JSON, as with PostgreSQL's `@>`.");
-const IDS: Field = optional("ids", List(&Uuid, 1, JOBS_MAX), "Only these jobs.");
-
-const SEARCHED_STATES: &[&str] =
-    &["created", "retry", "active", "completed", "cancelled", "failed", "ready", "deferred", "blocked"];
-
-const MATCHING: [Field; 12] = [
-    optional("singleton_key", KEY, "Only jobs with this key."),
-    optional("group_id", NAME, "Only jobs of this group."),
-    optional("flow_id", Uuid, "Only the jobs of this flow."),
-    optional("batch_id", Uuid, "Only the members of this batch."),
-    optional(
-        "states",
-        List(&Word(SEARCHED_STATES), 1, SEARCHED_STATES.len()),
-        "Only jobs in these states. `ready`, `deferred` and `blocked` divide the queued ones.",
-    ),
-    optional(
-        "waiting_for",
-        List(&Word(&["wait", "call", "sleep", "run", "none"]), 1, 5),
-        "Only jobs that are suspended for these kinds of step, or with `none` are not suspended.",
-    ),
-    CONTAINED,
-    optional("text", KEY, "Only jobs with this text in their payload, output, keys or group, in any case."),
-    optional("created_after", Time, "Only jobs created at or after this time."),
-    optional("created_before", Time, "Only jobs created before this time."),
-    optional("finished_after", Time, "Only jobs that finished at or after this time."),
-    optional("finished_before", Time, "Only jobs that finished before this time."),
-];
-
-const IN_ANY_QUEUE: [Field; 2] = [
-    optional("queue", QueueId, "Only this job queue. Default: all."),
-    optional("ids", List(&Uuid, 1, 10), "Only these jobs."),
-];
-
-const PAGE_TOKEN: Field =
-    optional("page_token", Text(0, PAGE_TOKEN_BYTES_MAX), "The `next_page_token` of the previous page.");
-
-const FINDING: &[Field] = &[
-    optional(
-        "order",
-        Word(&["oldest", "newest", "last_finished"]),
-        "Which jobs come first. `last_finished` lists only finished jobs. Default: `oldest`.",
-    ),
-    optional("include_counts", Boolean, "Also counts all jobs of the searched queues by state."),
-    optional("page_size", PAGE, "Default: 50."),
-    PAGE_TOKEN,
-];
-
-/// `:find`.
-pub const FIND: Shape = Object(&[
-    &[IDS],
-    &MATCHING,
-    FINDING,
-    &[optional("after", Uuid, "Only jobs that follow this one in the order. `page_token` takes precedence.")],
-]);
-
-/// `jobs:find`.
-pub const FIND_ALL: Shape = Object(&[&IN_ANY_QUEUE, &MATCHING, FINDING]);
-
-/// `jobs:cancel` and `jobs:retry`.
-pub const CHANGE_ALL: Shape = Object(&[&filters(IN_ANY_QUEUE), &filters(MATCHING), &[PAGE_TOKEN]]);
-
-/// `:purge`.
-pub const PURGE: Shape = Object(&[&[required("states", STATE_LIST, "Deletes the jobs in these states.")]]);
-
-/// `:redrive`.
-pub const REDRIVE: Shape = Object(&[
-    &[optional("destination", QueueId, "The queue for the new jobs. Default: each job's source queue.")],
-    &filters([
-        optional("source_queue", QueueId, "Only dead letters from this queue."),
-        CONTAINED,
-        optional("created_before", Time, "Only jobs that arrived before this time."),
-        IDS,
-    ]),
-    &[
-        optional("limit", Integer(1, LIMIT_MAX), "The most jobs to move, oldest first. Default: 1,000."),
-        optional(
-            "keep_blocked",
-            Boolean,
-            "As in pg-boss, lets each failed job go on blocking its FIFO key, and accepts an empty `data`.",
-        ),
-        optional("validate_only", Boolean, "Reports the result without changing anything."),
-    ],
-]);
-
 const IN_FLOW: &[Field] = &[
     required("ref", NAME, "Names the job within its flow."),
     required("queue", QueueId, "Its queue."),
@@ -512,45 +431,6 @@ pub const SUBSCRIBE: Shape = Object(&[&[EVENT]]);
 /// `jobs:publish`.
 pub const PUBLISH: Shape =
     Object(&[&[EVENT, optional("job", JOB, "The job that each subscribed queue receives.")]]);
-
-const SCHEDULE_KEY: Field =
-    optional("key", Text(0, 255), "Distinguishes the schedules of one queue. Default: empty.");
-
-/// `:schedule`.
-pub const SCHEDULE: Shape = Object(&[&[
-    SCHEDULE_KEY,
-    required(
-        "expression",
-        Text(1, 4_096),
-        "A cron expression of five or six fields, or an RFC 5545 recurrence rule.",
-    ),
-    optional("time_zone", NAME, "An IANA time zone. Default: `UTC`."),
-    optional(
-        "missed",
-        Word(Missed::WORDS),
-        "Whether occurrences missed by over 60 s send a job. Default: `skip`.",
-    ),
-    optional(
-        "every_occurrence",
-        Boolean,
-        "Sends a job for each occurrence that is up to 60 s late, instead of only for the latest.",
-    ),
-    optional(
-        "min_interval",
-        Duration(0, CENTURY),
-        "Allows one job in each window of this length. Default: 0s.",
-    ),
-    optional("look_back", Duration(0, 60), "Also sends an occurrence that was this recently. Default: 0s."),
-    optional(
-        "job",
-        JOB,
-        "The job to send, without `id` or `trace_context`, and with at most 256 KiB of data.",
-    ),
-    ANNOTATIONS,
-]]);
-
-/// `:unschedule`, `:pauseSchedule` and `:resumeSchedule`.
-pub const UNSCHEDULE: Shape = Object(&[&filters([SCHEDULE_KEY])]);
 
 /// `jobs:supervise`.
 pub const SUPERVISE: Shape = Object(&[&[

@@ -1,6 +1,7 @@
 //! The request bodies for batches of jobs.
 
-use super::{AT_SEND, EDITABLE, JOBS_MAX, NAME, OPTIONS, PAGE_TOKEN};
+use super::search::PAGE_TOKEN;
+use super::{AT_SEND, EDITABLE, JOBS_MAX, NAME, OPTIONS};
 use crate::shape::Shape::{self, Boolean, Generation, List, Natural, Object, QueueId, Text, Uuid, Word};
 use crate::shape::{Field, optional, required};
 use crate::words::OnParentFailure;
