@@ -801,7 +801,8 @@ end $$;
 --
 -- A command records its time, which is the creation time of a job that is still in the intake. One that edits, ends
 -- or deletes a job without holding its lease also records the queue, and the job's ID as `key`. So does a send of one job in a
--- transaction that writes to a view, which may go on to change that job.
+-- transaction that writes to a view, which may go on to change that job. The `marker` of `create_job_batch` is a key in no
+-- queue. It sorts before every ID, so sends do not read it.
 create or replace function put_job_command(target integer, command jsonb, jobs integer default 1, delivery bigint default null,
                                            generation bigint default null, behind bigint default null) returns void
 language plpgsql volatile as $$
@@ -812,9 +813,10 @@ declare
 begin
     edited := coalesce(command #>> '{edit,1,id}', case when put_job_command.delivery is null
         and command #>> '{settle,1,action}' in ('cancel', 'complete_queued', 'delete') then command #>> '{settle,1,jobs,0,id}' end,
-        case when jobs = 1 and current_setting('millpond.writes_views', true) = 'on' then command #>> '{send,1,0,id}' end);
+        case when jobs = 1 and current_setting('millpond.writes_views', true) = 'on' then command #>> '{send,1,0,id}' end,
+        command #>> '{batch,1,marker}');
     if command ?| array['send', 'flow', 'publish', 'batch'] and reads_pending_changes() then
-        perform from intake i where i.environment = target and i.kind in (6, 7) and i.key is not null order by i.key limit 1;
+        perform from intake i where i.environment = target and i.kind in (6, 7) and i.key >= '0' order by i.key limit 1;
         if found then
             perform free_job_ids(target, encoded);
         end if;
@@ -823,7 +825,7 @@ begin
     -- An import waits only for transactions that have an ID, so check again now that this one has.
     insert into intake (id, environment, transaction, kind, queue, key, sequence, sent_at, data_kind, data, delivery, generation)
     select nextval('external_sequence'), target, own, case when behind is null then 7 else 6 end,
-           case when edited is not null then coalesce(command #>> '{edit,0}', command #>> '{settle,0}', command #>> '{send,0}') end, edited,
+           case when edited is not null then coalesce(command #>> '{edit,0}', command #>> '{settle,0}', command #>> '{send,0}', '') end, edited,
            behind, now_millis(), jobs, encoded, put_job_command.delivery, put_job_command.generation
         from environment e where e.number = target and not e.importing;
     if not found then
@@ -875,15 +877,20 @@ cross join lateral (
 -- End of generated text.
 
 -- Generated from sql/functions/new_batch_job.sql
--- Converts a member or the final job of a batch to its queue and its `NewJob`.
-create or replace function new_batch_job(target integer, given jsonb) returns jsonb
+-- Converts a member of `batch`, or without that a final job, to its queue and its `NewJob`. The digest and the derived ID
+-- are those of the core's `derived_ids`, so that a transaction can repeat an HTTP request.
+create or replace function new_batch_job(target integer, given jsonb, batch uuid default null) returns jsonb
 language plpgsql volatile as $$
 declare
     queue pg_catalog.text;
     job pg_catalog.jsonb;
+    repeat bigint;
+    digest pg_catalog.bytea;
+    id pg_catalog.bytea;
 begin
-    perform check_job_fields(given, array['digest', 'queue']);
+    perform check_job_fields(given, case when batch is null then array['queue'] else array['digest', 'queue', 'repeat'] end);
     queue := job_text(given -> 'queue', 'queue', 255);
+    repeat := option_integer(given, 'repeat', 0, 9007199254740991);
     if queue is null then
         raise exception using errcode = '22023', message = 'queue is required';
     elsif given ->> 'debounce_delay' is not null then
@@ -891,23 +898,37 @@ begin
     elsif given ->> 'digest' !~ '^[0-9a-fA-F]{64}$' then
         raise exception using errcode = '22023', message = format(
             'digest is %s: it has to be 64 hexadecimal digits', left((given -> 'digest')::text, 100));
-    elsif given ->> 'digest' is not null and given ->> 'id' is null then
-        raise exception using errcode = '22023', message = 'digest requires id';
+    elsif given ->> 'digest' is not null and given ->> 'id' is null and repeat is null then
+        raise exception using errcode = '22023', message = 'digest requires id or repeat';
+    elsif given ->> 'id' is not null and repeat is not null then
+        raise exception using errcode = '22023', message = 'repeat cannot be combined with id';
     end if;
-    job := new_job(given - 'queue' - 'digest', new_job_id());
+    job := new_job(given - array['digest', 'queue', 'repeat'], new_job_id());
     perform check_job_fits(target, queue, (job_queue(target, queue, 'queue')).policy, job);
-    if given ->> 'digest' is null then
+    digest := decode(given ->> 'digest', 'hex');
+    if repeat is not null then
+        if digest is null then
+            select sha256(string_agg(int8send(length(bytes)) || bytes, '' order by p.ordinality)) into digest
+                from unnest(array[queue, job ->> 'data', job ->> 'key', job ->> 'dedup_key', job #>> '{group,id}']) with ordinality p(part),
+                    convert_to(coalesce(p.part, ''), 'UTF8') bytes;
+        end if;
+        -- A UUIDv7 with the batch's time. The padding includes the ID of the adding member, which is zero.
+        id := substr(uuid_send(batch), 1, 6) || substr(sha256(digest || uuid_send(batch) || decode(lpad(to_hex(repeat), 64, '0'), 'hex')), 23);
+        id := set_byte(set_byte(id, 6, get_byte(id, 6) & 15 | 112), 8, get_byte(id, 8) & 63 | 128);
+        job := job || jsonb_build_object('id', encode(id, 'hex')::uuid);
+    end if;
+    if digest is null then
         return jsonb_build_object('queue', queue, 'job', job);
     end if;
-    return jsonb_build_object('queue', queue, 'job', job,
-        'digest', array(select get_byte(decode(given ->> 'digest', 'hex'), n) from generate_series(0, 31) n));
+    return jsonb_build_object('queue', queue, 'job', job, 'digest', array(select get_byte(digest, n) from generate_series(0, 31) n));
 end $$;
 -- End of generated text.
 
 -- Generated from sql/functions/put_job_batch.sql
 -- Writes the command that adds jobs to a batch. With `created` it first creates the batch, which otherwise has to be stored or in
 -- the intake. Batches belong to no queue, and sort newest first, so `entry` has the complement of the ID.
-create or replace function put_job_batch(target integer, batch uuid, created jsonb, jobs jsonb, seal boolean) returns void
+-- `creator` is the transaction that created the batch, if known, at which the search of the intake starts.
+create or replace function put_job_batch(target integer, batch uuid, created jsonb, jobs jsonb, seal boolean, creator xid8 default null) returns void
 language plpgsql volatile as $$
 declare
     own pg_catalog.xid8 := pg_current_xact_id();
@@ -926,7 +947,8 @@ begin
     if created is null then
         -- One statement, because the server may be moving the batch from the intake to its record.
         select r.batch, r.batch is null and exists (select from intake i
-                   where i.environment = target and i.kind in (6, 7) and substr(i.data, 1, length(prefix)) = prefix),
+                   where i.environment = target and i.transaction >= coalesce(creator, '0') and i.kind in (6, 7)
+                       and substr(i.data, 1, length(prefix)) = prefix),
                (select i.id from intake i where i.environment = target and i.transaction > own and i.kind in (6, 7)
                    and substr(i.data, 1, length(prefix)) = prefix order by i.transaction desc, i.id desc limit 1)
             into stored, is_pending, ahead
@@ -940,7 +962,7 @@ begin
     end if;
     begin
         for given in select jsonb_array_elements(jobs) loop
-            members := array_append(members, new_batch_job(target, given));
+            members := array_append(members, new_batch_job(target, given, batch));
         end loop;
     exception when invalid_parameter_value or undefined_object then
         raise exception using errcode = sqlstate, message = format('jobs[%s]: %s', cardinality(members), sqlerrm);
@@ -963,12 +985,19 @@ end $$;
 -- End of generated text.
 
 -- Generated from sql/functions/create_job_batch.sql
+-- If the final job has an ID, an empty command with a `marker` follows the creation, so that a repeat finds the batch by the
+-- index `intake_job` until the server has stored it.
 create or replace function create_job_batch(batch jsonb, options jsonb default '{}') returns uuid
 language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
 declare
     target integer;
     choice pg_catalog.text := coalesce(batch ->> 'on_parent_failure', 'run');
     created pg_catalog.jsonb;
+    final_id pg_catalog.uuid;
+    queue_number bigint;
+    marker pg_catalog.text;
+    creation bigint;
+    creator pg_catalog.xid8;
     final_delivery bigint;
     existing pg_catalog.uuid;
     batch_id pg_catalog.uuid;
@@ -989,11 +1018,29 @@ begin
         raise exception using errcode = sqlstate, message = format('final_job: %s', sqlerrm);
     end;
     created := created || jsonb_build_object('name', job_text(batch -> 'name', 'name', 255), 'on_parent_failure', choice);
-    final_delivery := job_delivery(target, (job_queue(target, created ->> 'queue', 'queue')).number, (created #>> '{job,id}')::uuid);
-    select record_json(d.job) #>> '{batch,final}' into existing from delivery d where d.environment = target and d.sequence = final_delivery;
+    final_id := batch #>> '{final_job,id}';
+    if final_id is not null then
+        queue_number := (job_queue(target, created ->> 'queue', 'queue')).number;
+        marker := format('#%s/%s', queue_number, final_id);
+        perform lock_job(target, final_id);
+        -- The intake is read first, because the server may be storing the batch. `pending_changes` explains the range.
+        select m.id, m.transaction, convert_from(m.data, 'UTF8')::jsonb #>> '{batch,0}' into creation, creator, existing
+            from (select i.id, i.transaction, i.data from intake i
+                where i.environment = target and i.kind in (6, 7) and i.key between marker and marker order by i.key offset 0) m
+            order by m.id desc limit 1;
+        if (pending_deletion(target, created ->> 'queue', final_id::text)).number > coalesce(creation, 0) then
+            existing := null;
+        elsif existing is null then
+            final_delivery := job_delivery(target, queue_number, final_id);
+            select record_json(d.job) #>> '{batch,final}' into existing from delivery d where d.environment = target and d.sequence = final_delivery;
+        end if;
+    end if;
     batch_id := coalesce(existing, new_job_id());
     perform put_job_batch(target, batch_id, case when existing is null then created end,
-        coalesce(nullif(batch -> 'jobs', 'null'), '[]'), option_boolean(batch, 'seal'));
+        coalesce(nullif(batch -> 'jobs', 'null'), '[]'), option_boolean(batch, 'seal'), creator);
+    if final_id is not null and existing is null then
+        perform put_job_command(target, jsonb_build_object('batch', jsonb_build_array(batch_id, jsonb_build_object('marker', marker))));
+    end if;
     return batch_id;
 end $$;
 comment on function create_job_batch(jsonb, jsonb) is

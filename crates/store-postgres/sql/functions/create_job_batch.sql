@@ -1,9 +1,16 @@
+-- If the final job has an ID, an empty command with a `marker` follows the creation, so that a repeat finds the batch by the
+-- index `intake_job` until the server has stored it.
 create or replace function create_job_batch(batch jsonb, options jsonb default '{}') returns uuid
 language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
 declare
     target integer;
     choice pg_catalog.text := coalesce(batch ->> 'on_parent_failure', 'run');
     created pg_catalog.jsonb;
+    final_id pg_catalog.uuid;
+    queue_number bigint;
+    marker pg_catalog.text;
+    creation bigint;
+    creator pg_catalog.xid8;
     final_delivery bigint;
     existing pg_catalog.uuid;
     batch_id pg_catalog.uuid;
@@ -24,11 +31,29 @@ begin
         raise exception using errcode = sqlstate, message = format('final_job: %s', sqlerrm);
     end;
     created := created || jsonb_build_object('name', job_text(batch -> 'name', 'name', 255), 'on_parent_failure', choice);
-    final_delivery := job_delivery(target, (job_queue(target, created ->> 'queue', 'queue')).number, (created #>> '{job,id}')::uuid);
-    select record_json(d.job) #>> '{batch,final}' into existing from delivery d where d.environment = target and d.sequence = final_delivery;
+    final_id := batch #>> '{final_job,id}';
+    if final_id is not null then
+        queue_number := (job_queue(target, created ->> 'queue', 'queue')).number;
+        marker := format('#%s/%s', queue_number, final_id);
+        perform lock_job(target, final_id);
+        -- The intake is read first, because the server may be storing the batch. `pending_changes` explains the range.
+        select m.id, m.transaction, convert_from(m.data, 'UTF8')::jsonb #>> '{batch,0}' into creation, creator, existing
+            from (select i.id, i.transaction, i.data from intake i
+                where i.environment = target and i.kind in (6, 7) and i.key between marker and marker order by i.key offset 0) m
+            order by m.id desc limit 1;
+        if (pending_deletion(target, created ->> 'queue', final_id::text)).number > coalesce(creation, 0) then
+            existing := null;
+        elsif existing is null then
+            final_delivery := job_delivery(target, queue_number, final_id);
+            select record_json(d.job) #>> '{batch,final}' into existing from delivery d where d.environment = target and d.sequence = final_delivery;
+        end if;
+    end if;
     batch_id := coalesce(existing, new_job_id());
     perform put_job_batch(target, batch_id, case when existing is null then created end,
-        coalesce(nullif(batch -> 'jobs', 'null'), '[]'), option_boolean(batch, 'seal'));
+        coalesce(nullif(batch -> 'jobs', 'null'), '[]'), option_boolean(batch, 'seal'), creator);
+    if final_id is not null and existing is null then
+        perform put_job_command(target, jsonb_build_object('batch', jsonb_build_array(batch_id, jsonb_build_object('marker', marker))));
+    end if;
     return batch_id;
 end $$;
 comment on function create_job_batch(jsonb, jsonb) is

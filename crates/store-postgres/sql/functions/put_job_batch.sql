@@ -1,6 +1,7 @@
 -- Writes the command that adds jobs to a batch. With `created` it first creates the batch, which otherwise has to be stored or in
 -- the intake. Batches belong to no queue, and sort newest first, so `entry` has the complement of the ID.
-create or replace function put_job_batch(target integer, batch uuid, created jsonb, jobs jsonb, seal boolean) returns void
+-- `creator` is the transaction that created the batch, if known, at which the search of the intake starts.
+create or replace function put_job_batch(target integer, batch uuid, created jsonb, jobs jsonb, seal boolean, creator xid8 default null) returns void
 language plpgsql volatile as $$
 declare
     own pg_catalog.xid8 := pg_current_xact_id();
@@ -19,7 +20,8 @@ begin
     if created is null then
         -- One statement, because the server may be moving the batch from the intake to its record.
         select r.batch, r.batch is null and exists (select from intake i
-                   where i.environment = target and i.kind in (6, 7) and substr(i.data, 1, length(prefix)) = prefix),
+                   where i.environment = target and i.transaction >= coalesce(creator, '0') and i.kind in (6, 7)
+                       and substr(i.data, 1, length(prefix)) = prefix),
                (select i.id from intake i where i.environment = target and i.transaction > own and i.kind in (6, 7)
                    and substr(i.data, 1, length(prefix)) = prefix order by i.transaction desc, i.id desc limit 1)
             into stored, is_pending, ahead
@@ -33,7 +35,7 @@ begin
     end if;
     begin
         for given in select jsonb_array_elements(jobs) loop
-            members := array_append(members, new_batch_job(target, given));
+            members := array_append(members, new_batch_job(target, given, batch));
         end loop;
     exception when invalid_parameter_value or undefined_object then
         raise exception using errcode = sqlstate, message = format('jobs[%s]: %s', cardinality(members), sqlerrm);

@@ -1,5 +1,6 @@
 //! Batches that are created and filled in an application's transaction.
 
+use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
 use super::{ID, Session, World, assert_fields};
@@ -55,9 +56,11 @@ fn a_call_that_cannot_succeed_raises_an_error() {
         (create(&json!({})), "22023 final_job: "),
         (create(&json!({"final_job": {"queue": "q"}, "jobs": [{"queue": "gone"}]})), "42704 jobs[0]: "),
         (
-            create(&json!({"final_job": {"queue": "q"}, "jobs": [{"queue": "q", "repeat": 0}]})),
-            "22023 jobs[0]: ",
+            create(&json!({"final_job": {"queue": "q"}, "jobs": [{"queue": "q", "repeat": -1}]})),
+            "22023 jobs[0]: option repeat",
         ),
+        (add(&id, &json!([{"queue": "q", "id": ID, "repeat": 0}]), false), "22023 jobs[0]: repeat cannot"),
+        (create(&json!({"final_job": {"queue": "q", "repeat": 0}})), "22023 final_job: "),
     ] {
         let raised = world.sql.error(&call);
         assert!(raised.starts_with(error), "{call}: {raised}");
@@ -126,4 +129,82 @@ fn a_sealed_batch_can_be_repeated() {
         let counts = world.get(&format!("jobBatches/{id}"))["counts"].take();
         assert_fields(&counts, &json!({"total": 2, "skipped": skipped}));
     }
+}
+
+fn repeatable() -> Value {
+    json!({"final_job": {"queue": "q", "id": ID}, "seal": true, "jobs": [
+        {"queue": "q", "repeat": 0},
+        {"queue": "q", "repeat": 1},
+        {"queue": "q", "repeat": 0, "data": "é", "singleton_key": "s", "group": {"id": "g"}},
+        {"queue": "q", "repeat": 1_u64 << 52, "digest": "aB".repeat(32)},
+    ]})
+}
+
+/// Asserts that `id` is the only batch, and has each job of [`repeatable`] once.
+#[track_caller]
+fn assert_only_batch(world: &mut World, id: &str) {
+    world.applied();
+    let batches = world.get("jobBatches")["batches"].take();
+    assert_fields(&batches[0], &json!({"id": id, "state": "running"}));
+    assert_fields(&batches[0]["counts"], &json!({"total": 4, "skipped": null}));
+    assert_eq!(batches[1], Value::Null);
+}
+
+#[test]
+fn a_sender_repeats_a_batch_that_the_server_has_not_stored() {
+    let call = create(&repeatable());
+    let mut id = String::new();
+    let mut world = World::new();
+    world.sql.run("create role app login; select millpond.grant_send('app')");
+    let mut world = world.while_stopped(|cluster| {
+        let mut sender = Session::of(cluster, "app");
+        id = sender.value(&format!("begin isolation level serializable; {call}"));
+        assert_eq!(sender.value(&format!("{call}; commit")), id);
+        assert_eq!(Session::of(cluster, "app").value(&call), id);
+    });
+    assert_only_batch(&mut world, &id);
+    world.post("jobBatches", &repeatable());
+    assert_only_batch(&mut world, &id);
+}
+
+#[test]
+fn a_concurrent_repeat_waits_for_the_first_transaction() {
+    for end in ["commit", "rollback"] {
+        let mut id = String::new();
+        let mut world = World::new().while_stopped(|cluster| {
+            let mut older = Session::of(cluster, "postgres");
+            older.run("begin; select pg_current_xact_id()");
+            let mut first = Session::of(cluster, "postgres");
+            let first_id = first.value(&format!("begin; {}", create(&repeatable())));
+            let repeat =
+                std::thread::spawn(move || older.value(&format!("{}; commit", create(&repeatable()))));
+            eventually("the repeat waits", || {
+                first.value("select count(*) from pg_locks where not granted") == "1"
+            });
+            first.run(end);
+            id = repeat.join().expect("the repeat succeeds");
+            assert_eq!(id == first_id, end == "commit");
+        });
+        assert_only_batch(&mut world, &id);
+    }
+}
+
+#[test]
+fn the_id_of_a_deleted_final_job_starts_a_new_batch() {
+    let mut world = World::new();
+    let call = create(&repeatable());
+    let mut id = world.sql.value(&call);
+    world.applied();
+    world.sql.run("select millpond.create_pg_boss_views('pgboss', name) from millpond.environment");
+    world.sql.run("begin");
+    // The first deletion is of a stored batch, and the second of one in the intake.
+    for _ in 0..2 {
+        world.sql.run(&format!("delete from pgboss.job where id = '{ID}'"));
+        let next = world.sql.value(&call);
+        assert_ne!(next, id);
+        assert_eq!(world.sql.value(&call), next);
+        id = next;
+    }
+    world.sql.run("commit");
+    assert_only_batch(&mut world, &id);
 }
