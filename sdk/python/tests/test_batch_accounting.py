@@ -147,3 +147,33 @@ def test_a_batch_commits_or_rolls_back_with_its_transaction(database):
         connection.commit()
         assert len(list(app.job_batches())) == 2
         assert pytest.raises(MillpondError, whole.add, jobs, connection=connection).value.code == "invalid_state"
+
+
+def test_a_final_id_names_one_batch_until_its_job_is_deleted(database):
+    with Millpond(database=database) as app, psycopg.connect(database) as connection:
+        rows = app.job_queue("rows")
+        final_id = uuid4()
+        final = rows.prepare(0, id=final_id)
+        for stored in (5, 9):
+            jobs = [*(rows.prepare({"row": row, "at": "é"}) for row in (1, 1, 2)), rows.prepare({"row": 3}, id=uuid4())]
+            batches = []
+            for connections in ([connection, connection], [None, connection]):
+                batches += [app.send_batch(jobs, final=final, connection=each) for each in connections]
+                connection.commit()
+            assert len({batch.id for batch in batches}) == 1
+            counts = batches[0].status().counts
+            assert (counts.total, counts.skipped, len(list(rows.find_jobs()))) == (4, 0, stored)
+            rows.delete_jobs([str(final_id)])
+
+
+@pytest.mark.parametrize("inline", [False, True])
+def test_the_id_of_a_deleted_final_job_skips_no_member(database, inline):
+    app = Millpond(inline=True) if inline else Millpond(database=database)
+    task = app.task(name="row", queue="rows")(lambda: None)
+    final_id = str(uuid4())
+    with app:
+        for _ in range(2):
+            with psycopg.connect(database) as connection:
+                batch = app.send_batch([task.prepare()], final=task.using(id=final_id).prepare(), connection=connection)
+            assert batch.status().counts.total == 1
+            app.job_queue("rows").delete_jobs([final_id])

@@ -183,7 +183,7 @@ def start_batch(
     final_job = with_id(final) | {"queue": final.queue}
     can_resume = final.fields.get("id") is not None
     fields = to_wire(options, BatchOptions) | {"final_job": final_job}
-    sender = BatchSender(Sender(client, connection), fields, Repeats(final_job["id"]) if can_resume else None)
+    sender = BatchSender(Sender(client, connection), fields, Repeats() if can_resume else None)
     cancels_on_error = not can_resume and sender.sender.connection is None
     try:
         # An inline member has no lease, so it can add jobs only while the batch is open.

@@ -97,11 +97,12 @@ class BatchSender:
 
     def _send_pages(self, members: Members, seal: bool) -> Operation[None]:
         client = self.sender.client
+        can_change = client.middleware.send or self.sender.connection is not None
         pages = _Pages(members)
         while pages.has_more:
             page = yield pages
             jobs = [(job.fields if self.repeats else with_id(job)) | {"queue": job.queue} for job in page]
-            offered = [job.fields | {"queue": job.queue} for job in page] if client.middleware.send else jobs
+            offered = [job.fields | {"queue": job.queue} for job in page] if can_change else jobs
             if not self.id:
                 jobs.append(self.fields["final_job"])
             if jobs:
@@ -127,12 +128,14 @@ class BatchSender:
         """Takes the jobs as the middleware has left them."""
         if not self.id:
             *jobs, self.fields["final_job"] = jobs
+        is_sql = self.sender.connection is not None
+        jobs = [
+            with_digest(own, job, is_sql=is_sql) if self.repeats or own.get("id") else job
+            for own, job in zip(offered, jobs, strict=False)
+        ]
         if self.repeats:
-            # Without a lease, as inline or in SQL, the server cannot tell one member's jobs from another's.
-            needs_id = self.sender.client.is_inline or self.sender.connection is not None
-            jobs = [self.repeats.number(*pair, needs_id=needs_id) for pair in zip(offered, jobs, strict=False)]
-        else:
-            jobs = [with_digest(own, job) if own.get("id") else job for own, job in zip(offered, jobs, strict=False)]
+            is_inline = self.sender.client.is_inline
+            jobs = [self.repeats.number(*pair, is_inline=is_inline) for pair in zip(offered, jobs, strict=False)]
         results += yield from self._send_or_split(jobs, seal)
 
     def _send_or_split(self, jobs: list[Wire], seal: bool) -> Operation[list[Wire]]:

@@ -15,29 +15,30 @@ _OLDER_SERVER_RANGE = 1 << 32
 
 
 class Repeats:
-    def __init__(self, sender_id: str) -> None:
-        """Takes the ID of the member that adds the jobs, or of the final job of a batch that can be resumed."""
-        self._sender_id = sender_id
+    def __init__(self, member_id: str | None = None) -> None:
+        """Takes the ID of the member that adds the jobs, if a member does."""
+        self._member_id = member_id
         self._counts: dict[bytes, int] = {}
         self._lock = threading.Lock()
 
-    def number(self, offered: Wire, sent: Wire, *, needs_id: bool) -> Wire:
+    def number(self, offered: Wire, sent: Wire, *, is_inline: bool) -> Wire:
         """Identifies a job as it was `offered`, because middleware can add a value that varies."""
         if offered.get("id") is not None:
-            return with_digest(offered, sent)
+            return sent
         # Jobs that are equal for the server must be equal here, or it would drop one as a duplicate.
         content = json.dumps([offered["queue"], offered.get("data"), _keys(offered)], sort_keys=True)
         identity = hashlib.blake2b(content.encode(), digest_size=12).digest()
         repeat = self._next(identity)
-        if needs_id:
-            return with_digest(offered, sent) | {"id": str(uuid5(UUID(self._sender_id), f"{identity.hex()} {repeat}"))}
-        return with_digest(offered, sent) | {"repeat": repeat}
+        # Without a lease, the server cannot tell one member's jobs from another's.
+        if is_inline and self._member_id:
+            return sent | {"id": str(uuid5(UUID(self._member_id), f"{identity.hex()} {repeat}"))}
+        return sent | {"repeat": repeat}
 
     def _next(self, identity: bytes) -> int:
         """A later run skips the steps that are stored, so each step counts on its own, in its own range."""
         counts = self._counts
         offset = 0
-        if (step := running_try.get()) and step.job_id == self._sender_id:
+        if (step := running_try.get()) and step.job_id == self._member_id:
             counts = step.added
             offset = int(hashlib.sha256(step.identity.encode()).hexdigest()[: _OFFSET_BITS // 4], 16)
         with self._lock:
@@ -45,8 +46,10 @@ class Repeats:
             return offset + counts[identity]
 
 
-def with_digest(offered: Wire, sent: Wire) -> Wire:
-    """Lets the server recognize a repeat of a job that middleware has changed."""
+def with_digest(offered: Wire, sent: Wire, *, is_sql: bool) -> Wire:
+    """Lets the server recognize a repeat of a job that middleware has changed, or whose JSON PostgreSQL reformats."""
+    if is_sql:
+        return sent | {"digest": _digest(offered)}
     if sent is not offered and (digest := _digest(offered)) != _digest(sent):
         return sent | {"digest": digest}
     return sent
