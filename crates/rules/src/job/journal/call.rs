@@ -37,6 +37,12 @@ fn outcome_key(id: Sequence, index: u32) -> JobKey {
     outcomes_of(id).at(Sequence(index.into()))
 }
 
+/// Returns the first two numbers that follow a prefix, or `None` if the key has another.
+fn numbers_after(key: &JobKey, prefix: &JobKey) -> Option<(u64, u64)> {
+    let mut numbers = key.after(prefix).split('/').map(|text| u64::from_str_radix(text, 16).ok());
+    Some((numbers.next()??, numbers.next().flatten().unwrap_or_default()))
+}
+
 impl Transaction<'_> {
     fn stored_call(&mut self, id: Sequence) -> Step<Option<Arc<CallRow>>> {
         if let Some(row) = self.writes.calls.get(&id) {

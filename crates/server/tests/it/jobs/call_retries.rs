@@ -94,3 +94,17 @@ async fn a_redriven_parent_finds_its_outcomes_and_its_redriven_child_after_both_
     assert_eq!(field(&jobs.outcomes(&parent).await, "output"), json!(["complete", "redriven"]));
     assert_eq!(field(&jobs.all("q").await, "state"), json!(["completed", "created"]));
 }
+
+#[tokio::test]
+async fn a_call_is_not_reopened_for_a_child_that_now_awaits_its_parent() {
+    let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+    let parent = jobs.started_job().await;
+    let call = json!({ "jobs": [{ "queue": "q" }] });
+    let id = jobs.await_call(&parent, call.clone()).await;
+    assert!(jobs.settle("fail", &id).await && jobs.settle("fail", &parent["id"]).await);
+    assert!(jobs.settle("retry", &id).await);
+    let child = jobs.next_job().await;
+    assert!(jobs.settle("retry", &parent["id"]).await);
+    jobs.await_call(&child, json!({ "jobs": [{ "queue": "q", "id": parent["id"] }] })).await;
+    assert_eq!(jobs.start_call(&jobs.next_job().await, call).await.ok()["outcome"], "refused");
+}

@@ -216,6 +216,8 @@ async fn children_without_keys_are_not_merged() {
         let refused = jobs.start_call(parent, json!({ "jobs": vec![&child; count] })).await.ok();
         assert_mentions(&refused["error"], "give each a singleton key");
     }
+    let mixed = jobs.start_call(&second, json!({ "jobs": [child, { "queue": "q" }] })).await.ok();
+    assert_eq!(mixed["outcome"], "stored");
 }
 
 #[tokio::test]
@@ -235,6 +237,28 @@ async fn why_follows_a_call_beside_a_sleep_and_a_child_that_serves_others_outliv
         field(&jobs.outcomes(&parent).await, "state"),
         json!(["pending", "pending", "cancelled", "cancelled"])
     );
+    assert!(jobs.settle("cancel", &other["id"]).await);
+    assert_eq!(
+        field(&jobs.outcomes(&parent).await, "state"),
+        json!(["cancelled", "pending", "cancelled", "cancelled"])
+    );
+}
+
+#[tokio::test]
+async fn jobs_cannot_await_each_other_through_their_keys() {
+    for length in [1, 2, 3, 110] {
+        let jobs = Jobs::with(json!({})).await;
+        let page = |number: u32| json!({ "dedup_key": format!("page-{}", number % length) });
+        let link = |number| json!({ "jobs": [with(page(number), "queue", "q")] });
+        for number in 0..length {
+            jobs.send(page(number)).await;
+        }
+        for number in 1..length {
+            jobs.await_call(&jobs.next_job().await, link(number)).await;
+        }
+        let refused = jobs.start_call(&jobs.next_job().await, link(length)).await.ok();
+        assert_mentions(&refused["error"], r#"key "page-0""#);
+    }
 }
 
 #[tokio::test]

@@ -115,6 +115,8 @@ pub(super) struct Model {
     calls: BTreeMap<Sequence, Call>,
     /// The first names of the jobs on which other senders have depended, and that may so outlive their call.
     shared: BTreeSet<Name>,
+    /// The first names of debounced jobs, which can have another sender's payload even after a redrive.
+    debounced: BTreeSet<Name>,
 }
 
 impl Model {
@@ -178,7 +180,7 @@ impl Model {
     }
 
     fn note_shared(&mut self, stored: &Stored) {
-        self.shared.extend(stored.originals().filter(|job| job.row.debounced).map(Job::first_name));
+        self.debounced.extend(stored.originals().filter(|job| job.row.debounced).map(Job::first_name));
         for (id, call) in &self.calls {
             let pending = call.children.iter().filter(|child| child.end.is_none());
             let jobs = pending.filter_map(|child| stored.find(&child.job.0, child.job.1));
@@ -188,23 +190,42 @@ impl Model {
         }
     }
 
-    /// Returns a job and the ancestors that wait for it.
+    fn interests_in(&self, job: Name) -> impl Iterator<Item = &Interest> {
+        let awaits =
+            move |call: &&Call| call.children.iter().any(|child| child.end.is_none() && child.job == job);
+        self.calls.values().filter(awaits).map(|call| &call.interest)
+    }
+
+    /// Returns a job and all that wait for it, directly or through others.
     pub(super) fn ancestors<'a>(&self, job: &'a Job, stored: &'a Stored) -> Vec<&'a Job> {
-        let parent_of = |job: &&Job| {
-            let is_job = |child: &Child| child.is_own() && child.end.is_none() && child.job == job.name();
-            let call = self.calls.values().find(|call| call.children.iter().any(is_job))?;
-            let Interest::AwaitedBy((queue, id)) = &call.interest else { return None };
-            stored.find(queue, *id)
-        };
-        std::iter::successors(Some(job), parent_of).collect()
+        let mut found: Vec<&Job> = Vec::new();
+        let mut unvisited = vec![job];
+        while let Some(job) = unvisited.pop() {
+            if found.iter().all(|other| other.name() != job.name()) {
+                found.push(job);
+                unvisited.extend(self.interests_in(job.name()).filter_map(|interest| match interest {
+                    Interest::AwaitedBy((queue, id)) => stored.find(queue, *id),
+                    _ => None,
+                }));
+            }
+        }
+        found
     }
 
     pub(super) fn check_idle(&self, stored: &Stored) -> Verdict {
-        for call in self.calls.values().filter(|call| call.interest == Interest::Abandoned) {
-            let mut pending = call.children.iter().filter(|child| child.end.is_none());
-            let running = pending
-                .find(|child| child.created_as.as_ref().is_some_and(|name| !self.shared.contains(name)));
-            demand!(running.is_none(), "a child has outlived its call: {running:?}");
+        let in_use = stored.calls_in_use();
+        for (id, call) in self.calls.iter().filter(|(_, call)| call.interest == Interest::Abandoned) {
+            for child in call.children.iter().filter(|child| child.end.is_none()) {
+                let Some(name) = &child.created_as else { continue };
+                let is_wanted =
+                    self.interests_in(child.job.clone()).any(|interest| *interest != Interest::Abandoned);
+                // Once its own call is deleted, nothing shows that it was to be cancelled.
+                demand!(
+                    self.debounced.contains(name)
+                        || self.shared.contains(name) && (is_wanted || !in_use.contains(id)),
+                    "a child has outlived its call: {child:?}"
+                );
+            }
         }
         self.check_outcomes(stored, Child::has)
     }

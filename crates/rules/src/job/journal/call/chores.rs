@@ -5,7 +5,7 @@ use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 
 use super::outcomes::positions_in;
-use super::{CallPhase, CallRow, ChildRow, ChildState, outcome_key};
+use super::{CallPhase, CallRow, ChildRow, ChildState, numbers_after, outcome_key};
 use crate::apply::{Step, Stop};
 use crate::id::{QueueNumber, Sequence};
 use crate::job::transaction::{Job, Transaction};
@@ -30,12 +30,6 @@ fn chores() -> JobKey {
 
 fn chore_key(at: Timestamp, subject: Sequence) -> JobKey {
     chores().timed(at).at(subject)
-}
-
-/// Returns the first two numbers that follow a prefix, or `None` if the key has another.
-fn numbers_after(key: &JobKey, prefix: &JobKey) -> Option<(u64, u64)> {
-    let mut numbers = key.after(prefix).split('/').map(|text| u64::from_str_radix(text, 16).ok());
-    Some((numbers.next()??, numbers.next().flatten().unwrap_or_default()))
 }
 
 impl Core {
@@ -177,44 +171,35 @@ impl Transaction<'_> {
         let id = call.progress.id;
         let (pending, next) = self.find_outcomes(call, from, &[ChildState::Pending], most, most)?;
         let done = self.each_that_fits(&pending, |transaction, (index, outcome)| {
-            if outcome.existing {
-                return Ok(());
-            }
-            let child = transaction.load_named(&outcome.queue, outcome.id)?;
-            match child.filter(|child| child.row.is_child_at(id, *index)) {
-                Some(child)
-                    if call.phase == CallPhase::Cancelled
-                        && child.row.waiting_caller().is_some()
-                        && !transaction.serves_others(&child)? =>
-                {
-                    transaction.cancel_or_stop(&child).map(drop)
+            let job = transaction.awaited_job(outcome)?;
+            match job.filter(|job| outcome.existing || job.row.is_child_at(id, *index)) {
+                // An existing job may have outlived its own call only for this one's sake.
+                Some(job) if transaction.is_unwanted(&job)? => transaction.cancel_or_stop(&job).map(drop),
+                None if !outcome.existing => {
+                    transaction.replace_pending(id, *index, transaction.deleted_outcome(outcome))
                 }
-                Some(_) => Ok(()),
-                None => transaction.replace_pending(id, *index, transaction.deleted_outcome(outcome)),
+                _ => Ok(()),
             }
         })?;
         Ok(pending.get(done.len()).map(|(index, _)| *index).or(next))
     }
 
-    /// Returns whether a child may have another sender's payload, or is awaited by a call that is not cancelled.
-    fn serves_others(&mut self, child: &Job) -> Step<bool> {
-        let mut checked = 0;
-        for list in &child.row.wait_lists {
-            let prefix = positions_in(*list);
-            let mut from = prefix.clone();
-            while let Some((key, _)) = self.first(Included(&from), &prefix.end(), SHARERS_CHECKED)?
-                && let Some((id, _)) = numbers_after(&key, &prefix)
-            {
-                checked += 1;
-                if checked > SHARERS_CHECKED
-                    || self.stored_call(Sequence(id))?.is_some_and(|call| call.phase != CallPhase::Cancelled)
-                {
-                    return Ok(true);
-                }
-                from = prefix.at(Sequence(id)).end();
-            }
+    /// Returns whether a call created a job, and all that await it are cancelled. A debounced job may have another
+    /// sender's payload.
+    fn is_unwanted(&mut self, job: &Job) -> Step<bool> {
+        let Some(caller) = job.row.waiting_caller().filter(|_| !job.row.debounced) else { return Ok(false) };
+        if self.stored_call(caller.call)?.is_none_or(|call| call.phase != CallPhase::Cancelled) {
+            return Ok(false);
         }
-        Ok(child.row.debounced)
+        let sharers = self.sharers(job, SHARERS_CHECKED + 1)?;
+        if sharers.len() > SHARERS_CHECKED {
+            return Ok(false);
+        }
+        Ok(self
+            .each(sharers, Self::stored_call)?
+            .iter()
+            .flatten()
+            .all(|call| call.phase == CallPhase::Cancelled))
     }
 
     /// Updates the calls whose steps, children or awaited jobs a page of a deleted queue's entries names.

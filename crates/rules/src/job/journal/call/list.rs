@@ -136,15 +136,19 @@ impl Transaction<'_> {
 
     fn first_pending_child(&mut self, call: &CallRow) -> Step<Option<Job>> {
         let mut from = 0;
-        let outcome = loop {
+        loop {
             let (mut found, next) =
                 self.find_outcomes(call, from, &[ChildState::Pending], 1, OUTCOMES_EXAMINED_MAX)?;
             match (found.pop(), next) {
-                (Some((_, outcome)), _) => break outcome,
+                (Some((_, outcome)), _) => return self.awaited_job(&outcome),
                 (None, Some(next)) => from = next,
                 (None, None) => return Ok(None),
             }
-        };
+        }
+    }
+
+    /// Returns the job of a pending outcome. An existing one may have been replaced since the outcome named it.
+    pub(super) fn awaited_job(&mut self, outcome: &ChildRow) -> Step<Option<Job>> {
         let Some(list) = outcome.wait_list else { return self.load_named(&outcome.queue, outcome.id) };
         let Some(awaited) = self.first_ref(&JobKey::numbered(QueueNumber::NONE, "awaited", list))? else {
             return Ok(None);

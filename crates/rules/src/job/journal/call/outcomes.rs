@@ -6,7 +6,7 @@
 use std::ops::Bound::Included;
 use std::sync::Arc;
 
-use super::{ChildRow, ChildState, outcome_key, outcomes_of};
+use super::{ChildRow, ChildState, numbers_after, outcome_key, outcomes_of};
 use crate::apply::Step;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::settle::end::End;
@@ -129,6 +129,23 @@ impl Transaction<'_> {
     fn join_wait_list(&mut self, list: Sequence, id: Sequence, index: u32, job: &Job) -> ChildRow {
         self.put(positions_in(list).at(id).with("/").at(Sequence(index.into())), Some(JobValue::Count(1)));
         ChildRow { existing: true, wait_list: Some(list), ..self.pending_outcome(job) }
+    }
+
+    /// Returns up to `most` of the calls in a job's wait lists.
+    pub(super) fn sharers(&mut self, job: &Job, most: usize) -> Step<Vec<Sequence>> {
+        let mut calls = Vec::new();
+        for list in &job.row.wait_lists {
+            let prefix = positions_in(*list);
+            let mut from = prefix.clone();
+            while calls.len() < most
+                && let Some((key, _)) = self.first(Included(&from), &prefix.end(), most - calls.len())?
+                && let Some((id, _)) = numbers_after(&key, &prefix)
+            {
+                calls.push(Sequence(id));
+                from = prefix.at(Sequence(id)).end();
+            }
+        }
+        Ok(calls)
     }
 
     /// Passes an end on to the calls that await a job. `job` is as it was before.

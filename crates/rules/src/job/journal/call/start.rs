@@ -46,6 +46,18 @@ pub struct NewCall {
 /// A value, or the reason why the call can never be made.
 type OrRefusal<T> = Result<T, String>;
 
+/// The outcome with which a position starts, and its job if that could close a cycle of waiting jobs.
+struct Start {
+    outcome: ChildRow,
+    suspect: Option<Job>,
+}
+
+impl From<ChildRow> for Start {
+    fn from(outcome: ChildRow) -> Self {
+        Self { outcome, suspect: None }
+    }
+}
+
 impl Job {
     fn depth(&self) -> u32 {
         self.row.called_by().map_or(0, |caller| caller.depth)
@@ -57,6 +69,12 @@ impl NewCall {
         check_range("offset", self.offset, 0, self.total)?;
         check_range("jobs", self.jobs.len(), 0, JOBS_MAX.min((self.total - self.offset) as usize))?;
         check_span("timeout", self.timeout, Span::ZERO, SPAN_MAX)
+    }
+
+    /// Returns whether several of its children in a queue may lack a key. Those of its other requests are unknown.
+    fn may_repeat_empty_key(&self, queue: &str) -> bool {
+        let keyless = self.jobs.iter().filter(|(name, job)| **name == *queue && job.key.is_none());
+        self.jobs.len() < self.total as usize || keyless.count() > 1
     }
 
     fn limit_passed(&self, parent: &Job, stored: Option<&CallProgress>) -> Option<String> {
@@ -192,29 +210,38 @@ impl Transaction<'_> {
             };
             let is_stored = index < call.stored && !planted!(ChildCreatedTwice);
             let old = if is_stored { transaction.outcome(call.id, index, new.jobs.len())? } else { None };
-            let kept =
-                old.as_ref().map_or(Ok(None), |old| transaction.restart_child(parent, &caller, old))?;
-            match kept.map_or_else(|| transaction.send_child(parent, &caller, queue, job), Ok)? {
-                Ok(outcome) if old.as_deref() == Some(&outcome) => Ok(Ok(())),
-                Ok(outcome) => transaction.put_outcome(call.id, index, old.as_deref(), outcome).map(Ok),
-                Err(reason) => Ok(Err(reason)),
+            let kept = old.as_ref().map_or(Ok(None), |old| transaction.restart_child(&caller, old))?;
+            let Start { outcome, suspect } = match kept {
+                Some(kept) => kept,
+                None => match transaction.send_child(parent, new, &caller, queue, job)? {
+                    Ok(sent) => sent,
+                    Err(reason) => return Ok(Err(reason)),
+                },
+            };
+            if old.as_deref() != Some(&outcome) {
+                transaction.put_outcome(call.id, index, old.as_deref(), outcome)?;
             }
+            Ok(Ok(suspect))
         };
         // The request does not bound the journals of retried children, or the outputs of existing jobs.
         let started = self.each_that_fits(children, start)?;
         if let Some(row) = self.edit_call(call.id)? {
             row.progress.started = first + started.len() as u32;
         }
-        Ok(started.into_iter().collect())
+        match started.into_iter().filter_map(Result::transpose).collect::<OrRefusal<Vec<Job>>>() {
+            Ok(suspects) => Ok(self.deadlock(parent, &suspects)?.map_or(Ok(()), Err)),
+            Err(reason) => Ok(Err(reason)),
+        }
     }
 
     fn send_child(
         &mut self,
         parent: &Job,
+        call: &NewCall,
         caller: &Caller,
         queue: &str,
         new: &NewJob,
-    ) -> Step<OrRefusal<ChildRow>> {
+    ) -> Step<OrRefusal<Start>> {
         let queue = self.core.job_queue(queue)?;
         self.core.check_new_job(queue, new)?;
         let mut new = Cow::Borrowed(new);
@@ -230,18 +257,21 @@ impl Transaction<'_> {
             refusal = self.admit_or_debounce(&child, &payload, &new)?;
         }
         if let Some(refusal) = refusal {
-            if self.shares_empty_key(&child, caller, refusal)? {
+            if self.shares_empty_key(&child, call, caller, refusal)? {
                 let name = self.core.name_of(queue.queue);
                 return Ok(Err(format!(
                     "its children in queue {name} would count as one job; give each a singleton key"
                 )));
             }
-            return self.await_instead(parent, caller, queue, refusal.existing);
+            return self.await_instead(caller, queue, refusal.existing).map(Ok);
         }
-        match self.deadlock(parent, &child, true)? {
-            Some(reason) => Ok(Err(reason)),
-            None => self.await_own(caller.call, &child).map(Ok),
-        }
+        self.start_own(caller, child).map(Ok)
+    }
+
+    fn start_own(&mut self, caller: &Caller, child: Job) -> Step<Start> {
+        let outcome = self.await_own(caller.call, &child)?;
+        let may_wait = child.may_wait_for_key() || child.row.has_calls();
+        Ok(Start { outcome, suspect: may_wait.then_some(child) })
     }
 
     /// Deletes the job with a new child's ID if an earlier call has left it cancelled or failed, so that a tree can start over.
@@ -261,13 +291,19 @@ impl Transaction<'_> {
     }
 
     /// Returns whether one job's result would pass for that of several children, only because they have no keys.
-    fn shares_empty_key(&mut self, child: &Job, caller: &Caller, refusal: Refusal) -> Step<bool> {
+    fn shares_empty_key(
+        &mut self,
+        child: &Job,
+        call: &NewCall,
+        caller: &Caller,
+        refusal: Refusal,
+    ) -> Step<bool> {
         if child.row.key.is_some()
             || !matches!(refusal.reason, RefusalReason::Policy | RefusalReason::Throttled)
         {
             return Ok(false);
         }
-        if self.stored_call(caller.call)?.is_some_and(|call| call.progress.total > 1) {
+        if call.may_repeat_empty_key(&self.core.name_of(child.queue.queue)) {
             return Ok(true);
         }
         let other = self.load_stored(&child.queue, refusal.existing)?;
@@ -277,51 +313,40 @@ impl Transaction<'_> {
     }
 
     /// Awaits the job that has taken a child's place.
-    fn await_instead(
-        &mut self,
-        parent: &Job,
-        caller: &Caller,
-        queue: &Arc<JobQueueRow>,
-        id: JobId,
-    ) -> Step<OrRefusal<ChildRow>> {
+    fn await_instead(&mut self, caller: &Caller, queue: &Arc<JobQueueRow>, id: JobId) -> Step<Start> {
         let Some(job) = self.load_stored(queue, id)? else {
             let queue = self.core.name_of(queue.queue);
             let gone = ChildRow { queue, id, existing: true, started_at: self.now, ..ChildRow::default() };
-            return Ok(Ok(self.deleted_outcome(&gone)));
+            return Ok(self.deleted_outcome(&gone).into());
         };
         let job = self.last_heir(job)?;
-        match self.deadlock(parent, &job, false)? {
-            Some(reason) => Ok(Err(reason)),
-            None => self.await_existing(caller.call, caller.index, &job).map(Ok),
-        }
+        let outcome = self.await_existing(caller.call, caller.index, &job)?;
+        Ok(Start { outcome, suspect: (job.state() <= JobState::Active).then_some(job) })
     }
 
     /// Returns the next outcome at a position of a reopened call, or `None` if the child has to be sent again.
-    fn restart_child(
-        &mut self,
-        parent: &Job,
-        caller: &Caller,
-        old: &ChildRow,
-    ) -> Step<Option<OrRefusal<ChildRow>>> {
+    fn restart_child(&mut self, caller: &Caller, old: &ChildRow) -> Step<Option<Start>> {
         let has_completed = old.state == ChildState::Completed;
+        if old.state == ChildState::Pending {
+            // While the call was not open, the child may have begun to wait for its parent.
+            let job = self.awaited_job(old)?;
+            return Ok(Some(Start { outcome: old.clone(), suspect: job.filter(|job| job.row.has_calls()) }));
+        }
         // The errors of other children may have taken the room for its result.
-        if old.state == ChildState::Pending || has_completed && old.output_error.is_none() {
-            return Ok(Some(Ok(old.clone())));
+        if has_completed && old.output_error.is_none() {
+            return Ok(Some(old.clone().into()));
         }
         let Some(job) = self.latest_child(caller.call, caller.index, old)? else {
-            return Ok(has_completed.then(|| Ok(old.clone())));
+            return Ok(has_completed.then(|| old.clone().into()));
         };
         let action = match job.state() {
             JobState::Cancelled | JobState::Failed if old.existing => return Ok(None),
-            _ if old.existing => return self.await_instead(parent, caller, &job.queue, job.row.id).map(Some),
-            JobState::Completed => return Ok(Some(Ok(self.stored_outcome(&job)?))),
+            _ if old.existing => return self.await_instead(caller, &job.queue, job.row.id).map(Some),
+            JobState::Completed => return Ok(Some(self.stored_outcome(&job)?.into())),
             JobState::Cancelled => Some(JobAction::Resume),
             JobState::Failed => Some(JobAction::Retry),
             _ => None,
         };
-        if let Some(reason) = self.deadlock(parent, &job, true)? {
-            return Ok(Some(Err(reason)));
-        }
         let mut awaited = job.clone();
         awaited.edit().caller = Some(Box::new(caller.clone()));
         let saved = match action {
@@ -329,10 +354,10 @@ impl Transaction<'_> {
             None => self.replace(&job, &awaited),
         };
         if let Err(Stop::Rejected(Rejection::JobConflict(_, refusal))) = saved {
-            return self.await_instead(parent, caller, &job.queue, refusal.existing).map(Some);
+            return self.await_instead(caller, &job.queue, refusal.existing).map(Some);
         }
         saved?;
-        Ok(Some(Ok(self.await_own(caller.call, &job)?)))
+        self.start_own(caller, job).map(Some)
     }
 
     /// Returns the job of an outcome, or the one that continues it after redrives.
