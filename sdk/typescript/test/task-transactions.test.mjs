@@ -104,6 +104,23 @@ test('a batch of several pages commits or rolls back whole, and counts what it s
   assert.equal(batch.skippedCount, 0)
 })
 
+test('a final ID names one batch, in transactions and over HTTP, until its job is deleted', async () => {
+  const task = app.task('repeated')
+  const id = newJobId()
+  const jobs = [1, 1, 2].map((row) => task.prepare({ row, at: 'é' }))
+  const send = (members, options) => app.sendBatch(members, { final: task.prepare(0, { id }), ...options })
+  for (const stored of [5, 9]) {
+    const members = [...jobs, task.prepare({ row: 3 }, { id: newJobId() })]
+    const batches = await transact(async () => [await send(members, { db }), await send(members, { db })])
+    batches.push(await send(members), await transact(() => send(members, { db })))
+    assert.equal(new Set(batches.map((batch) => batch.id)).size, 1)
+    const { counts } = await batches[0].status()
+    assert.deepEqual([counts.total, counts.skipped ?? 0], [4, 0])
+    assert.equal((await task.queue.get()).status.totalCount, stored)
+    await task.queue.deleteJobs(id)
+  }
+})
+
 test('a batch is created, filled and sealed in separate transactions', async () => {
   const task = app.task('parts', (_, { batch }) => batch.counts?.failed ?? batch.add([], { db }))
   const batch = await transact(() => app.createBatch({ final: task.prepare(), db }))

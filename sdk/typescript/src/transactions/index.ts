@@ -106,13 +106,14 @@ export async function batchInTransaction(
   const pathOf: PathOf = (index) => (index < body.jobs.length ? listPath(offset + index) : 'final.')
   const all = body.jobs.concat(body.final_job ?? [])
   for (const [index, job] of all.entries()) {
-    checkJob(job, pathOf(index), ['queue', 'digest'])
+    checkJob(job, pathOf(index), ['queue', 'digest', 'repeat'])
     await checkQueues(transaction, job.queue, job, pathOf(index))
   }
   const queue = all[0]?.queue ?? (await anyQueue(connection))
   if (queue === undefined) throw new MillpondError('job_not_found', `batch ${id} does not exist`, { value: id })
   await transaction.checkBatches()
-  const item = { ...body, id, final_job: body.final_job && withId(body.final_job), jobs: body.jobs.map(withId) }
+  const jobs = body.jobs.map((job) => ('repeat' in job ? job : withId(job)))
+  const item = { ...body, id, final_job: body.final_job && withId(body.final_job), jobs }
   const createdId = await transaction.call(id === undefined ? 'createBatch' : 'addToBatch', queue, item, pathOf)
   return id ?? createdId
 }

@@ -146,7 +146,7 @@ export async function createBatch<Result>(
   const { final: given, db, ...fields } = options
   const final = await checkJob(session, given, 'final')
   const isResumable = Boolean(final.job.id)
-  const repeats = isResumable && db === undefined ? new Repeats() : undefined
+  const repeats = isResumable ? new Repeats() : undefined
   const upload = new Upload(session, { target: { final, fields: toWire(fields) }, seal, repeats, db })
   try {
     await upload.run(jobs)

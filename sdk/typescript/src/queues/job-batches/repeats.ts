@@ -44,6 +44,13 @@ export function fingerprint(queue: string, offered: NewJob<unknown>, sent: NewJo
   return { current: { digest: before.toString('hex') }, older: {} }
 }
 
+/** Adds the digest that a job would have over HTTP, because PostgreSQL reformats JSON. */
+export function forSql(numbering: Numbering | undefined, queue: string, sent: NewJob<unknown>): Numbering {
+  const digest = numbering?.current.digest ?? digestOf(queue, sent).toString('hex')
+  const current = { ...numbering?.current, digest }
+  return { current, older: current }
+}
+
 /** A collision only skips a number, so a short digest is enough. */
 function count(counts: Map<number, number>, digest: Buffer): number {
   const earlier = counts.get(shorten(digest)) ?? 0

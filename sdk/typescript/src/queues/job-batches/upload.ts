@@ -11,10 +11,11 @@ import { toWire } from '../../wire/convert.js'
 import type { JobInput, SendOutcome } from '../../wire/parts.js'
 import { jobBatchPath } from '../../wire/paths.js'
 import { BYTES_PER_REQUEST } from '../../wire/request-limits.js'
+import type { NewJob } from '../../wire/types.js'
 import type { Lease } from '../../worker/lease.js'
 import type { Session } from '../../worker/session.js'
 import { pagesOf, rethrowForPage, withTaskQueues, type CheckedJob } from './pages.js'
-import { fingerprint, type Numbering, type Repeats } from './repeats.js'
+import { fingerprint, forSql, type Numbering, type Repeats } from './repeats.js'
 import type { BatchJobs, BatchReport, SkippedJob } from './types.js'
 
 export const SKIPPED_LISTED_MAX = 1000
@@ -95,10 +96,9 @@ export class Upload {
         const numberings: (Numbering | undefined)[] = []
         const jobs = changed.map((job, index) => {
           const input = toWire<Input>(job)
-          const repeats = index < page.length && this.#settings.repeats
+          const isRepeatable = index < page.length && (input.id || this.#settings.repeats)
           input.queue = queueOf(index)
-          if (repeats && !input.id) numberings[index] = repeats.next(input.queue, page[index]!.job, job)
-          else if (input.id && index < page.length) numberings[index] = fingerprint(input.queue, page[index]!.job, job)
+          if (isRepeatable) numberings[index] = this.#number(input.queue, page[index]!.job, job)
           else input.id ??= newJobId()
           return input
         })
@@ -109,6 +109,12 @@ export class Upload {
         })
       }
     )
+  }
+
+  #number(queue: string, offered: NewJob<unknown>, sent: NewJob<unknown>): Numbering | undefined {
+    const { repeats, db } = this.#settings
+    const numbering = sent.id ? fingerprint(queue, offered, sent) : repeats?.next(queue, offered, sent)
+    return db === undefined ? numbering : forSql(numbering, queue, sent)
   }
 
   /** Sends one request, or its halves if it is too large for the server or a proxy. */
