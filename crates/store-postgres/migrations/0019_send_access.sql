@@ -996,7 +996,8 @@ declare
     final_id pg_catalog.uuid;
     queue_number bigint;
     marker pg_catalog.text;
-    creation bigint;
+    deletion bigint;
+    stored pg_catalog.uuid;
     creator pg_catalog.xid8;
     final_delivery bigint;
     existing pg_catalog.uuid;
@@ -1023,17 +1024,17 @@ begin
         queue_number := (job_queue(target, created ->> 'queue', 'queue')).number;
         marker := format('#%s/%s', queue_number, final_id);
         perform lock_job(target, final_id);
+        deletion := (pending_deletion(target, created ->> 'queue', final_id::text)).number;
         -- The intake is read first, because the server may be storing the batch. `pending_changes` explains the range.
-        select m.id, m.transaction, convert_from(m.data, 'UTF8')::jsonb #>> '{batch,0}' into creation, creator, existing
+        select m.transaction, convert_from(m.data, 'UTF8')::jsonb #>> '{batch,0}' into creator, existing
             from (select i.id, i.transaction, i.data from intake i
                 where i.environment = target and i.kind in (6, 7) and i.key between marker and marker order by i.key offset 0) m
-            order by m.id desc limit 1;
-        if (pending_deletion(target, created ->> 'queue', final_id::text)).number > coalesce(creation, 0) then
-            existing := null;
-        elsif existing is null then
+            where m.id > coalesce(deletion, 0) order by m.id limit 1;
+        if (pending_deletion(target, created ->> 'queue', final_id::text)).number is null then
             final_delivery := job_delivery(target, queue_number, final_id);
-            select record_json(d.job) #>> '{batch,final}' into existing from delivery d where d.environment = target and d.sequence = final_delivery;
+            select record_json(d.job) #>> '{batch,final}' into stored from delivery d where d.environment = target and d.sequence = final_delivery;
         end if;
+        existing := coalesce(stored, existing);
     end if;
     batch_id := coalesce(existing, new_job_id());
     perform put_job_batch(target, batch_id, case when existing is null then created end,

@@ -208,3 +208,16 @@ fn the_id_of_a_deleted_final_job_starts_a_new_batch() {
     world.sql.run("commit");
     assert_only_batch(&mut world, &id);
 }
+
+#[test]
+fn a_batch_from_an_old_snapshot_does_not_hide_the_first() {
+    let call = create(&repeatable());
+    World::new().while_stopped(|cluster| {
+        let mut first = Session::of(cluster, "postgres");
+        let mut late = Session::of(cluster, "postgres");
+        late.run("begin isolation level repeatable read; select 1");
+        let id = first.value(&call);
+        assert_ne!(late.value(&format!("{call}; commit")), id);
+        assert_eq!(first.value(&call), id);
+    });
+}
