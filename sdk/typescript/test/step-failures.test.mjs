@@ -225,12 +225,13 @@ const LOOPS = {
   'a loop with the deprecated sleep': ['+ pace - pace +', 'abb', 'sleep']
 }
 for (const [loop, [events, expected, sleep = 'sleepFor']] of Object.entries(LOOPS)) {
-  test(`${loop} has the idempotency keys ${expected}, with or without replays`, async () => {
+  test(`${loop} has the idempotency keys ${expected}, with or without replays and other I/O`, async () => {
     for (const durationMs of [0, 20]) {
       const keys = []
       const handle = await enqueue(async (job) => {
         for (const event of events.split(' ')) {
           const mail = ({ idempotencyKey }) => keys.push(idempotencyKey) && assert.equal(event, '+')
+          if (durationMs > 0) await setImmediate()
           if (event === '!') await job.step('other', failing(1)).catch(() => {})
           else if ('+-'.includes(event)) await job.step('mail', mail).catch(() => {})
           else await job[sleep](event, durationMs)

@@ -79,7 +79,7 @@ export class Call implements Source {
   failure: Failure | undefined
   /** The failed call to which this one is a reaction, directly or through others. */
   after: Call | undefined
-  /** The call to whose outcome this one is a direct reaction. After other I/O that is unknown, and could differ in a replay. */
+  /** The call whose outcome the handler had received last when it made this one. */
   previous: Call | undefined
   /** Whether it is the `after` of another. */
   hasReaction = false

@@ -50,6 +50,7 @@ export class StepRunner {
   /** The latest position at which the handler called a sleep or wait that has since ended. */
   waitedFrom = -1
   #state: RunnerState = { name: 'running' }
+  #lastDelivered: Call | undefined
   readonly #lingerMs: number
   /** Ends the attempt without waiting for its handler. */
   readonly #leave: () => void
@@ -118,7 +119,7 @@ export class StepRunner {
     const { current, position } = this.sequence
     call.after = current?.failure ? current : current?.after
     if (call.after) call.after.hasReaction = true
-    call.previous = current
+    call.previous = this.#lastDelivered
     call.position = position
     this.unsaved.noteDependent()
     if (unwinds) this.#style = 'unwinding'
@@ -140,6 +141,7 @@ export class StepRunner {
     this.sequence.offer(call, () => {
       onTurn?.()
       call.state = 'delivered'
+      this.#lastDelivered = call
       this.#active.delete(call)
       this.answeredPositions.add(call.position)
       if ('error' in outcome && outcome.halts) return call.reject(this.halt(outcome.error))
