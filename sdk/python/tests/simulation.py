@@ -62,6 +62,9 @@ class Simulation:
     def latency(self):
         return 0.001
 
+    def report(self, kind, value):
+        self.logs.append(value)
+
     def write(self, items):
         return [self.journal.write(item) for item in items]
 
@@ -101,7 +104,7 @@ class Simulation:
 
     def execute(self):
         job = self.job | {"step_count": len(self.journal.steps), "has_input": self.journal.input is not None}
-        create = functools.partial(Execution, self.app._registry, deepcopy(job), lambda _, it: self.logs.append(it))
+        create = functools.partial(Execution, self.app._registry, deepcopy(job), self.report)
         if not self.is_async:
             self.execution = create()
             self.execution.run()

@@ -1,7 +1,7 @@
 """Runs the job recipes of docs/guides with one server and one worker.
 
 Blocks that start with `# tasks.py` form the worker's module. The others form a program, which must print the comments
-that follow its `print` calls.
+that follow its `print` calls. `test_streams.py` serves the one that starts with `# web.py`.
 """
 
 import re
@@ -27,6 +27,7 @@ PAGES = [
     "run-jobs-in-order",
     "limit-the-rate",
     "report-progress",
+    "follow-a-job",
     "report-errors-and-log",
 ]
 
@@ -39,7 +40,7 @@ def test_the_job_recipes(server, app, worker, monkeypatch):
         for block in examples:
             if block.startswith("# tasks.py\n"):
                 tasks += block
-            else:
+            elif not block.startswith("# web.py\n"):
                 program += block
     Path("tasks.py").write_text(tasks)
     Path("program.py").write_text(program)

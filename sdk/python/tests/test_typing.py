@@ -55,6 +55,12 @@ def other_input(number: int) -> None: ...
 def fib(n: int) -> int:
     return n if n < 2 else sum(current_job().call_all("parts", [fib.prepare(n - 1), fib.prepare(n - 2)]))
 
+for followed in add.enqueue(1, 2).events():
+    if followed.type == "result":
+        assert_type(followed.output, int | None)
+    elif followed.type == "position":
+        followed.data  # type: ignore[attr-defined]
+
 def around(job: JobContext) -> Iterator[None]:
     yield
 

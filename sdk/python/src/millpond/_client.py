@@ -17,6 +17,7 @@ from ._queue_setup import QUEUE_DEFAULTS, change_queue, create_queue
 from ._records import Wire
 from ._sending.shared_keys import SharedKeys
 from ._steps.store import InlineSteps
+from ._streams.memory import MemoryStream
 
 EventName: TypeAlias = Literal["completed", "retried", "failed"]
 
@@ -67,6 +68,8 @@ class Client:
     inline: Callable[[Iterable[str]], Operation[None]] | None = None
     """In inline mode, runs the jobs at these paths, or what follows their cancellation."""
     inline_steps: dict[str, InlineSteps] = field(default_factory=dict)
+    """By job ID."""
+    inline_streams: dict[str, MemoryStream] = field(default_factory=dict)
     """By job ID."""
     inline_callers: dict[str, Wire] = field(default_factory=dict)
     """By job ID, its `caller`."""

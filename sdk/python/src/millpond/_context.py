@@ -28,6 +28,7 @@ from ._steps.lanes import Lane
 from ._steps.methods import StepMethods
 from ._steps.runner import Steps
 from ._steps.store import InlineSteps, ServerSteps
+from ._streams.emitter import Emitter
 from ._task import Task
 from ._tasks.completion import Completion, complete
 from ._tasks.rules import DEFAULT_RULES, TaskRules
@@ -100,6 +101,7 @@ class JobContext(StepMethods, CallMethods):
         self._client = client
         self._job = job
         self._report = report
+        self._emitter = Emitter(self.id, report)
         self._is_cancelled = False
         self._has_timed_out = False
         self._cause = ""
@@ -160,6 +162,13 @@ class JobContext(StepMethods, CallMethods):
         if value is None or len(encode(value)) > _PROGRESS_BYTES_MAX:
             raise invalid_field("progress", value, f"JSON of at most {_PROGRESS_BYTES_MAX} bytes, other than None")
         self._report("progress", value)
+
+    def emit(self, value: object) -> None:
+        """Appends a JSON value of up to 64 KiB to the job's stream. It does not wait for the server."""
+        self._emitter.emit(value, self._steps.journal if self._steps else None)
+
+    def _flush_chunks(self) -> Operation[None]:
+        return self._emitter.flush(lambda: self._is_cancelled)
 
     def log(self, line: str) -> None:
         """Appends a line to the job's log. It does not wait for the server."""

@@ -3,7 +3,7 @@
 import asyncio
 import math
 import warnings
-from collections.abc import Callable
+from collections.abc import AsyncGenerator, Callable, Generator
 from contextvars import ContextVar
 from dataclasses import InitVar, dataclass, field
 from typing import Any, Generic, Literal, Self, TypeVar, cast
@@ -13,11 +13,14 @@ from ._clock import now
 from ._endings import ending_error, summary
 from ._errors import MillpondError, ResultTimeoutError, output_unavailable, seconds
 from ._http.connection import LONG_POLL, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
+from ._job_events import JobEvent, read_events
 from ._operation import Operation, Sleep, arun, both, run
 from ._options import Duration, duration, given
 from ._records import Job, JobStep, Wire, read_job, read_step
 from ._running import running
 from ._steps.store import needing_steps
+from ._streams.response import events_response
+from ._streams.viewer import Viewer
 from ._warnings import warn_once
 from ._wire.names import new_id
 from ._wire.typed import Types
@@ -83,6 +86,26 @@ class JobHandle(_Connected, Generic[R_co]):
 
     async def aresult(self, timeout: Duration | None = None) -> R_co:
         return cast(R_co, await arun(self._result(timeout)))
+
+    def events(self, *, after: str | None = None) -> Generator[JobEvent[R_co], None, None]:
+        """Yields the job's events up to its result, through outages. `after` is the `id` of the last one received."""
+        if worker_is_importing.get():
+            raise RuntimeError('a worker is importing this module: call events() under `if __name__ == "__main__":`')
+        if asyncio._get_running_loop():
+            warnings.warn("events() blocks the event loop: use `aevents()`", RuntimeWarning, stacklevel=2)
+        viewer = Viewer(self._client, self.queue, self.id, after)
+        while not viewer.is_done:
+            yield from read_events(run(viewer.read()), self._types)
+
+    async def aevents(self, *, after: str | None = None) -> AsyncGenerator[JobEvent[R_co], None]:
+        viewer = Viewer(self._client, self.queue, self.id, after)
+        while not viewer.is_done:
+            for event in read_events(await arun(viewer.read()), self._types):
+                yield event
+
+    def _events_response(self: "JobHandle[Any]", request: object) -> Operation[Any]:
+        """Returns server-sent events for a request of Django, Starlette or FastAPI. Check first whose job it is."""
+        return events_response(self._client, self.queue, self.id, request)
 
     def _get(self: "JobHandle[Any]") -> Operation[Job]:
         """Returns the job with its state, progress, logs and failed attempts."""
@@ -151,6 +174,7 @@ class JobHandle(_Connected, Generic[R_co]):
         listing = inline.listed() if inline else self._client.connection.pages(f"{self._path}/steps", "steps")
         return [read_step(step) for step in (yield from needing_steps(listing))]
 
+    events_response, aevents_response = both(_events_response)
     get, aget = both(_get)
     why, awhy = both(_why)
     cancel, acancel = both(_cancel)

@@ -26,6 +26,8 @@ class StepTry:
     job_id: str
     identity: str
     """The same in every try that has the step's idempotency key, and after a retry that discards the steps."""
+    number: int
+    """1 for the first try."""
     added: dict[bytes, int] = field(default_factory=dict)
     """Counts the equal jobs that it has added to the job's batch."""
 
@@ -44,11 +46,12 @@ def current_step() -> StepContext:
 class StepCall:
     step: StepContext
     identity: str
+    try_number: int
     function: Callable[[], object]
 
     def run(self) -> object:
         token = running_step.set(self.step)
-        try_token = running_try.set(StepTry(self.step.job_id, self.identity))
+        try_token = running_try.set(StepTry(self.step.job_id, self.identity, self.try_number))
         try:
             return self.function()
         finally:
@@ -57,7 +60,7 @@ class StepCall:
 
     async def arun(self) -> object:
         token = running_step.set(self.step)
-        try_token = running_try.set(StepTry(self.step.job_id, self.identity))
+        try_token = running_try.set(StepTry(self.step.job_id, self.identity, self.try_number))
         try:
             result = self.function()
             return await result if inspect.isawaitable(result) else result

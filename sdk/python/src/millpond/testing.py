@@ -2,6 +2,7 @@
 
 import asyncio
 import contextvars
+import itertools
 from collections.abc import Mapping
 from typing import Any, Protocol, Self
 
@@ -17,6 +18,7 @@ from ._operation import Operation, Sleep, both, run
 from ._options import Duration
 from ._queue_task import QueueTask
 from ._records import Job, Wire, read_job, task_name
+from ._streams.buffer import ChunkBuffer
 from ._task import Task
 from ._tasks.completion import NotCommittedError
 from ._tasks.execution import Execution
@@ -214,30 +216,39 @@ def _knows(registry: Registry, job: Wire) -> bool:
 
 
 class _Reports:
-    """The progress and logs of one attempt."""
+    """The progress, logs and chunks of one attempt."""
 
     def __init__(self, server: Connection, job: Wire) -> None:
         self.may_commit = False
         self._server = server
         self._job = job
         self._fields: Wire = {}
+        self._chunks = ChunkBuffer()
+        self._numbers = itertools.count(1)
 
-    def add(self, kind: str, value: object) -> None:
+    def add(self, kind: str, value: Any) -> None:
         if kind == "progress":
             self._fields["progress"] = value
         elif kind == "log":
             self._fields.setdefault("logs", []).append(value)
-        else:
+        elif kind == "chunk":
+            self._chunks.add(value)
+        elif kind == "committing":
             self.may_commit = True
             # The server refuses them after the commit.
             run(self.store())
 
     def store(self) -> Operation[None]:
+        for page in self._chunks.take():
+            yield from self._send({"chunks": page})
         if fields := self._fields:
             self._fields = {}
-            fence = {"id": self._job["id"], "lease_generation": self._job["lease_generation"]}
-            body = fence | fields | {"logs": fields.get("logs", [])[-_LINES_MAX:]}
-            yield from self._server.request("POST", f"/jobQueues/{self._job['queue']}:report", body)
+            yield from self._send(fields | {"logs": fields.get("logs", [])[-_LINES_MAX:]})
+
+    def _send(self, fields: Wire) -> Operation[object]:
+        fence = {"id": self._job["id"], "lease_generation": self._job["lease_generation"]}
+        body = fence | fields | {"number": next(self._numbers)}
+        return self._server.request("POST", f"/jobQueues/{self._job['queue']}:report", body)
 
 
 class _Run(RunHere):

@@ -19,11 +19,14 @@ class Journal:
         """Those that have not returned."""
         self.position = 0
         """That of the latest call."""
+        self.received_order = 0
+        """The greatest order of the outcomes that the task has received."""
         self._entries = {key_of(step): step for step in steps}
         self._orders = itertools.count(max((step.get("order", 0) for step in steps), default=0) + 1)
         self._last_unordered_start = max((step["start_time"] for step in steps if _is_unordered(step)), default="")
         ordered = [(step["order"], key_of(step)) for step in steps if step.get("order") and not step.get("superseded")]
         self._expected = sorted(ordered, reverse=True)
+        self._last_replayed_order: int = self._expected[0][0] if ordered else 0
         self._claimed: set[StepKey] = set()
         self._counts: Counter[tuple[str, str]] = Counter()
         """By kind and name, the occurrence up to which all are claimed."""
@@ -47,6 +50,13 @@ class Journal:
     def place(self, call: Call) -> None:
         """Puts a new outcome after all others."""
         call.place(next(self._orders))
+
+    def note_received(self, call: Call) -> None:
+        self.received_order = max(self.received_order, call.order or 0)
+
+    @property
+    def is_replaying(self) -> bool:
+        return self.received_order < self._last_replayed_order
 
     def has_gap(self, above: int, below: float) -> bool:
         """Returns whether no call has asked for a stored outcome between these orders."""

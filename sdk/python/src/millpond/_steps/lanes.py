@@ -72,6 +72,8 @@ class Lane:
 
     def react_to(self, call: Call) -> None:
         self.cause = call
+        with self._gate.lock:
+            self._journal.note_received(call)
 
     def leave(self, call: Call) -> None:
         """Forgets a call, however it has ended."""

@@ -101,6 +101,10 @@ class _Step:
     def _is_retry(self) -> bool:
         return bool(self._options.retries and self._call.entry)
 
+    @property
+    def _try_number(self) -> int:
+        return int(self._call.entry.get("tries", 0)) + 1
+
     def _may_release(self) -> bool:
         """A task has to expect a suspension at a step with retries, but not at any other."""
         return bool(self._options.retries) or self._steps.can_unwind(self._lane)
@@ -146,7 +150,8 @@ class _Step:
         try:
             with self._context._as_current():
                 repeats = self._steps.repeats
-                result = yield StepCall(repeats.step_context(self._call), repeats.identity(self._call), self._function)
+                step = repeats.step_context(self._call)
+                result = yield StepCall(step, repeats.identity(self._call), self._try_number, self._function)
         except Exception as error:
             self._error = error
             raise
@@ -188,7 +193,7 @@ class _Step:
     def _failure(self, error: BaseException, **replay: object) -> Wire:
         return {
             "error": stored_error(error),
-            "tries": self._call.entry.get("tries", 0) + 1,
+            "tries": self._try_number,
             "duration": duration(self._duration),
             "replay": {"error": dump_error(error), "attempt": self._context.retry_count} | replay,
         }

@@ -40,7 +40,7 @@ def needing_steps(request: Operation[T]) -> Operation[T]:
     try:
         return (yield from request)
     except MillpondError as error:
-        if not _lacks_route(error):
+        if not lacks_route(error):
             raise
         message = f"this server has no steps, sleeps or signals; upgrade it ({error})"
         raise MillpondError(error.code, message, status=error.status) from None
@@ -91,7 +91,7 @@ class ServerSteps:
         except MillpondError as error:
             if error.code in ("job_not_found", "environment_not_found"):
                 raise StaleLease from None
-            if _lacks_route(error):
+            if lacks_route(error):
                 raise TerminalError(f"call {body['name']!r} needs a newer Millpond server; upgrade it") from None
             raise
 
@@ -145,6 +145,10 @@ class InlineSteps:
     @property
     def calls(self) -> MemoryCalls:
         return self._journal.calls
+
+    @property
+    def entries(self) -> list[Wire]:
+        return list(self._journal.steps.values())
 
     def check_depth(self, name: str) -> None:
         if self._caller["depth"] > _DEPTH_MAX:
@@ -247,7 +251,7 @@ class InlineSteps:
             self._journal.add_signals(signals)
 
 
-def _lacks_route(error: MillpondError) -> bool:
+def lacks_route(error: MillpondError) -> bool:
     return error.status in (404, 405) and error.code not in (*_GONE, "unexpected_response")
 
 

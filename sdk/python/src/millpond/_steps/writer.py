@@ -115,6 +115,7 @@ class Writer:
                 raise TerminalError(f"{feature} needs a newer Millpond server; upgrade it")
             writes = [write for write in writes if write.call and not write.fields.keys() & {"number", "error"}]
         for page in _pages(writes):
+            yield from self._gate.context._flush_chunks()
             items = [self._item(write) for write in page]
             for write, item, reply in zip(page, items, (yield from self._store.write(items)), strict=True):
                 if write.call:

@@ -16,6 +16,7 @@ from .._events import Announcement
 from .._operation import Operation, Sleep
 from .._options import parse_duration
 from .._records import Wire, read_job
+from .._streams.memory import MemoryStream
 from .execution import Execution, settle_request
 from .inline_calls import advance_children, after_end
 from .registry import Registry
@@ -124,13 +125,20 @@ def _is_delayed(job: Wire) -> bool:
 
 
 def _run_attempts(registry: Registry, job: Wire, count: int) -> Operation[None]:
+    stream = registry.client.inline_streams.get(job["id"]) or MemoryStream()
+
     def report(kind: str, value: object) -> None:
-        task_logger().info("%s: %s: %s", describe(job), kind, value)
+        if kind == "chunk":
+            registry.client.inline_streams.setdefault(job["id"], stream).report(kind, value)
+        elif kind != "flush":
+            task_logger().info("%s: %s: %s", describe(job), kind, value)
 
     while True:
         attempt = deepcopy(job) | {"state": "active", "retry_count": count, "start_time": job["create_time"]}
         if caller := registry.client.inline_callers.get(job["id"]):
             attempt["caller"] = caller
+        steps = registry.client.inline_steps.get(job["id"])
+        stream.begin_run(steps.entries if steps else [])
         execution = Execution(registry, attempt, report)
         yield RunHere(execution)
         if execution.error is not None and not isinstance(execution.error, Exception | SystemExit):

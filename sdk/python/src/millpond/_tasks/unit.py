@@ -17,6 +17,7 @@ from .._records import JobFailure, Wire
 from .._send import PreparedJob, with_id
 from .._steps.call import replay_of
 from .._steps.store import InlineSteps
+from .._streams.memory import MemoryStream
 from .._wire.json import copy_json
 from .._wire.names import new_id
 from .execution import Execution
@@ -51,6 +52,8 @@ class TestJob:
     ) -> None:
         self.sent: list[OutgoingJob] = []
         """The jobs and messages that the task has sent, in order."""
+        self.chunks: list[Any] = []
+        """The values that the task has emitted, without those that a viewer would discard."""
         self._registry = app._registry
         self._stubs = dict(steps or {})
         self._signals = signals or {}
@@ -73,16 +76,20 @@ class TestJob:
         types = prepared._types
         signals = {name: types.dump_signal(name, data) if types else data for name, data in self._signals.items()}
         job = with_id(prepared) | self._fields | {"queue": prepared.queue}
+        stream = MemoryStream()
         Client.test_server = _Recorder(self.sent)
         try:
-            execution = yield from self._attempt(job, signals)
+            execution = yield from self._attempt(job, signals, stream)
         finally:
             Client.test_server = previous
+            self.chunks += [chunk["data"] for chunk in stream.chunks]
         if execution.error is not None:
             raise execution.error
         return execution._result
 
-    def _attempt(self, fields: Wire, signals: Wire, stub: Runner | None = None) -> Operation[Execution]:
+    def _attempt(
+        self, fields: Wire, signals: Wire, stream: MemoryStream, stub: Runner | None = None
+    ) -> Operation[Execution]:
         """Returns the attempt's last run."""
         time = datetime.now(UTC).isoformat()
         job: Wire = {"state": "active", "priority": 0, "expire_in": "900s", "retry_count": 0}
@@ -92,7 +99,8 @@ class TestJob:
         for name, data in signals.items():
             steps.send_signal(name, data, time)
         while True:
-            execution = Execution(self._registry, deepcopy(job), lambda *_: None, stub)
+            stream.begin_run(steps.entries)
+            execution = Execution(self._registry, deepcopy(job), stream.report, stub)
             execution.context._isolate(steps, {name: _as_function(each) for name, each in self._stubs.items()})
             yield RunHere(execution)
             verb, fields, hold_queue = execution.settlement
@@ -113,7 +121,7 @@ class TestJob:
                 continue
             job = steps.called[child["id"]] | {"caller": steps.caller_of(step)}
             stub = child_stub(self._registry, self._stubs, step, child["index"], job)
-            execution = yield from self._attempt(job, signals, stub)
+            execution = yield from self._attempt(job, signals, MemoryStream(), stub)
             if execution.error is not None and not isinstance(execution.error, Exception | SystemExit):
                 raise execution.error
             if stub and isinstance(execution.error, CallTimeoutError):

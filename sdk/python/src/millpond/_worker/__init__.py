@@ -9,7 +9,7 @@ It exchanges JSON with each of its processes, which send lines and receive frame
 | process | `["ready"]` or `["refused", reason]` | It takes jobs, or cannot run the application. |
 | supervisor | `["run", start_by, [[number, job], ...]]` | Run these, unless the monotonic time `start_by` has passed. |
 | process | `["starting", number, retries_timeout, timeout]` | Sent before it reads the clock, so silence until `start_by` means no start. |
-| process | `["progress" or "log", number, value]` | |
+| process | `["progress", "log" or "chunk", number, value]` | |
 | process | `["ended", number, has_listeners, verb, fields, hold_queue]` | The slot is free, unless it has listeners. |
 | supervisor | `["event", number, event or null]` | The settlement is stored, or will not be. |
 | process | `["announced", number]` | The listeners have returned, and the slot is free. |
@@ -20,7 +20,8 @@ It exchanges JSON with each of its processes, which send lines and receive frame
 | process | `["retire"]` | It has exceeded its memory limit. |
 | supervisor | `["stop"]` | Release jobs before their next step. |
 | process | `["committing", number, completion or null, ticket]` | The task's transaction completes its job, or no longer does. |
-| supervisor | `["noted", ticket]`, on the side channel | The job's progress and logs are stored. |
+| process | `["flush", number, ticket]` | The task waits for its chunks before it stores a step. |
+| supervisor | `["noted", ticket]`, on the side channel | The job's progress, logs and chunks are stored. |
 | supervisor | `["record", fields]`, on the side channel | A log record. The process responds with `["handled"]`. |
 | process | `["finished"]` | Its channel and its lifespans have ended. It exits when the side channel ends. |
 """

@@ -265,12 +265,14 @@ class Child:
             self._in_thread(functools.partial(self._run, number, start_by), end)
 
     def _report(self, number: int, kind: str, value: object) -> Future[None] | None:
+        if kind == "flush":
+            return self._side_channel.request(kind, number)
         if kind != "committing":
             self._send(kind, number, value)
             return None
         if attempt := self._running.get(number):
             attempt.may_commit = True
-        return self._side_channel.note_commit(number, value)
+        return self._side_channel.request(kind, number, value)
 
     def _start(self, number: int, start_by: float) -> _Attempt | None:
         attempt = self._running[number]

@@ -77,6 +77,14 @@ class Lease:
         self.locked_count = 0
         """How often that transaction's lock has kept its settlement from being stored."""
 
+    @property
+    def can_run_again(self) -> bool:
+        """Only a release shows whether its transaction has committed, and makes the server discard its chunks."""
+        return self.completion is None and not (self.reporter and self.reporter.has_emitted)
+
+    def note_commit(self, completion: Wire | None) -> None:
+        self.completion = completion
+
     def adopt_commit(self) -> None:
         self.is_committed = True
         self.verb = "complete"
@@ -134,9 +142,8 @@ class Leases:
         lease.reporter = lease.reporter or Reporter(self._link, lease.queue, lease.fence)
         lease.reporter.add(kind, value)
 
-    def note_commit(self, lease: Lease, completion: Wire | None, on_noted: Callable[[], None]) -> None:
-        """Calls `on_noted` once the job's reports are stored, because the server refuses them after the commit."""
-        lease.completion = completion
+    def flush_reports(self, lease: Lease, on_noted: Callable[[], None]) -> None:
+        """Calls `on_noted` once the job's reports so far are stored."""
 
         async def flush() -> None:
             if lease.reporter:

@@ -275,7 +275,11 @@ class Process(asyncio.Protocol):
                 case ["contained", numbers, is_contained]:
                     self._evict_at |= dict.fromkeys(numbers, math.inf if is_contained else now() + _BYSTANDER_WAIT)
                 case ["committing", number, completion, ticket]:
-                    self._on_committing(number, completion, ticket)
+                    if number in self.slots:
+                        self.slots[number].lease.note_commit(completion)
+                    self._flush_reports(number, ticket)
+                case ["flush", number, ticket]:
+                    self._flush_reports(number, ticket)
                 case ["refused", reason]:
                     self.refusal = reason
                 case ["retire"]:
@@ -293,10 +297,10 @@ class Process(asyncio.Protocol):
         self.phase = Phase.FINISHED
         self._kill_at = math.inf
 
-    def _on_committing(self, number: int, completion: Wire | None, ticket: int) -> None:
+    def _flush_reports(self, number: int, ticket: int) -> None:
         respond = functools.partial(self._send_aside, "noted", ticket)
         if slot := self.slots.get(number):
-            self._leases.note_commit(slot.lease, completion, respond)
+            self._leases.flush_reports(slot.lease, respond)
         else:
             respond()
 
@@ -398,8 +402,7 @@ class Process(asyncio.Protocol):
             if has_crashed and slot.has_started and not slot.verdict and slot.lease.is_open:
                 if len(running) == 1:
                     slot.verdict = failure("ProcessDied", f"the process that ran the task {how}")
-                # One whose transaction may have committed is released instead, which the server then refuses.
-                elif slot.lease.completion is None:
+                elif slot.lease.can_run_again:
                     slot.lease.on_lost = None
                     # Its `step_count` is from the fetch, and misses the steps that it has stored since.
                     slot.lease.job["has_run_under_lease"] = True

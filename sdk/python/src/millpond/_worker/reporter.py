@@ -1,4 +1,4 @@
-"""The progress and logs of one attempt. Each report is a write, so a job sends at most two a second."""
+"""The progress, logs and chunks of one attempt. Each report is a write, so only chunks cause more than two a second."""
 
 import asyncio
 import functools
@@ -9,10 +9,13 @@ from typing import Any
 from .._errors import MillpondError
 from .._http.connection import is_transient, is_worker_outage
 from .._records import Wire
+from .._streams.buffer import ChunkBuffer, gap_for
+from .._warnings import warn_once
 from .link import Link
 from .settings import logger
 
 _INTERVAL = 0.5
+_CHUNK_INTERVAL = 0.05
 _LINES_MAX = 1000
 # How often the last report may fail while the server accepts a heartbeat.
 _LONE_FAILURES_MAX = 8
@@ -21,24 +24,40 @@ _CHARACTERS_MAX = 64 << 10
 
 class Reporter:
     def __init__(self, link: Link, queue: str, fence: Wire) -> None:
+        self.has_emitted = False
         self._link = link
         self._path = f"/jobQueues/{queue}"
         self._fence = fence
         self._fields: Wire = {}
         self._lines: deque[str] = deque()
         self._characters = 0
+        self._chunks = ChunkBuffer()
+        self._takes_chunks = True
         self._number = 0
         self._refused = False
         self._lone_failures = 0
         self._flush_count = 0
         self._ending = asyncio.Event()
-        self._idle = asyncio.Event()
-        self._idle.set()
+        self._urgent = asyncio.Event()
+        self._is_sending = False
+        self._stored = asyncio.Event()
+        """Set once all that has been added so far is stored or dropped."""
+        self._stored.set()
+
+    @property
+    def _has_unsent(self) -> bool:
+        return bool(self._fields or self._lines or self._chunks)
 
     def add(self, kind: str, value: Any) -> None:
-        if self._refused:
+        if self._refused or (kind == "chunk" and not self._takes_chunks):
             return
-        if kind == "progress":
+        if not self._has_unsent:
+            self._stored = asyncio.Event()
+        if kind == "chunk":
+            self.has_emitted = True
+            self._chunks.add(value)
+            self._urgent.set()
+        elif kind == "progress":
             self._fields["progress"] = value
         else:
             self._lines.append(value)
@@ -46,42 +65,81 @@ class Reporter:
             while len(self._lines) > _LINES_MAX or self._characters > _CHARACTERS_MAX:
                 self._characters -= len(self._lines.popleft())
                 self._fields["dropped_count"] = self._fields.get("dropped_count", 0) + 1
-        if self._idle.is_set():
-            self._idle.clear()
+        if not self._is_sending:
+            self._is_sending = True
             self._link.spawn(self._send_all())
 
     async def flush(self) -> None:
+        """Does not wait for later additions, because another branch of the task can go on emitting."""
         self._flush_count += 1
         self._ending.set()
-        await self._idle.wait()
+        self._urgent.set()
+        await self._stored.wait()
         self._flush_count -= 1
-        # A task can go on after its transaction has rolled back.
+        # A task can go on after a step, or after its transaction has rolled back.
         if not self._flush_count:
             self._ending.clear()
 
     async def _send_all(self) -> None:
-        while (self._fields or self._lines) and not self._refused:
-            self._number += 1
-            body = self._fence | self._fields | {"logs": list(self._lines), "number": self._number}
-            self._fields, self._lines, self._characters = {}, deque(), 0
-            try:
-                await self._link.persist(functools.partial(self._send, body))
-            except MillpondError as error:
-                self._give_up(error)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_INTERVAL):
-                    await self._ending.wait()
-        self._idle.set()
+        while self._has_unsent:
+            stored = self._stored
+            reports = self._take_reports()
+            for report in reports:
+                await self._store(report)
+            stored.set()
+            if "chunks" in reports[0]:
+                await _wait(self._ending, _CHUNK_INTERVAL)
+            await _wait(self._urgent, _INTERVAL)
+        self._is_sending = False
 
-    async def _send(self, body: Wire) -> None:
+    def _take_reports(self) -> list[Wire]:
+        reports: list[Wire] = [{"chunks": page} for page in self._chunks.take()] or [{}]
+        reports[-1] |= self._fields | {"logs": list(self._lines)}
+        self._fields = {}
+        self._lines.clear()
+        self._characters = 0
+        self._urgent.clear()
+        return reports
+
+    async def _store(self, report: Wire) -> None:
+        """Repeats a refused report with a gap for its chunks, and then without them, to save its progress and logs."""
+        self._number += 1
+        body: Wire = self._fence | report | {"number": self._number}
+        while not self._refused:
+            if not self._takes_chunks:
+                body.pop("chunks", None)
+            try:
+                refusal = await self._link.persist(functools.partial(self._send, body))
+            except MillpondError as error:
+                refusal = error
+            if refusal is None:
+                return
+            if "chunks" not in body:
+                self._give_up(refusal)
+            elif refusal.code == "unknown_field":
+                self._takes_chunks = False
+                warn_once("emit() needs a newer Millpond server, so chunks are dropped; upgrade it")
+            elif "data" in body["chunks"][0]:
+                warn_once(f"dropped chunks of job {self._fence['id']}: {refusal.code}, status {refusal.status}")
+                body["chunks"] = [gap_for(body["chunks"])]
+            else:
+                self._takes_chunks = False
+
+    async def _send(self, body: Wire) -> MillpondError | None:
+        """Returns a refusal, and raises an error that is worth another try."""
         try:
-            await self._link.post(f"{self._path}:report", body)
+            reply = await self._link.post(f"{self._path}:report", body)
         except MillpondError as error:
             # A full store refuses reports but accepts the settlement, which waits for this.
             may_pass = is_worker_outage(error) if error.code == "unexpected_response" else is_transient(error)
             if may_pass and not await self._delays_settlement():
                 raise
-            self._give_up(error)
+            return error
+        self._lone_failures = 0
+        if reply.get("stream_full") and self._takes_chunks:
+            self._takes_chunks = False
+            logger.warning("the stream of job %s is full, so its further chunks are dropped", self._fence["id"])
+        return None
 
     def _give_up(self, error: MillpondError) -> None:
         self._refused = True
@@ -98,3 +156,9 @@ class Reporter:
                 return False
         self._lone_failures += 1
         return self._lone_failures >= _LONE_FAILURES_MAX
+
+
+async def _wait(event: asyncio.Event, seconds: float) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()

@@ -23,14 +23,14 @@ class SideChannel:
         self._thread = threading.Thread(target=self._read, name="millpond-supervisor", daemon=True)
         self._thread.start()
 
-    def note_commit(self, number: int, completion: object) -> Future[None]:
-        """Reports a task's completion in its transaction. The result is set once the task's reports are stored."""
+    def request(self, *message: object) -> Future[None]:
+        """Sends a task's message with a ticket. The result is set once the task's reports are stored."""
         ticket = next(self._tickets)
         noted: Future[None] = Future()
         # The task's cancellation must not cancel it.
         noted.set_running_or_notify_cancel()
         self._notes[ticket] = noted
-        self._main.send("committing", number, completion, ticket)
+        self._main.send(*message, ticket)
         return noted
 
     def finish(self) -> None:

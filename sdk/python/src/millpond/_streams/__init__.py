@@ -1,0 +1,1 @@
+"""A job's stream: how a task writes chunks, and how viewers follow them."""

@@ -1,0 +1,97 @@
+"""A job's events as server-sent events. A web framework is imported only for a request of its own."""
+
+import importlib
+import re
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from .._client import Client
+from .._errors import MillpondError, invalid_field
+from .._operation import Operation, arun, run
+from .._records import Wire
+from .._wire.json import encode
+from .viewer import Viewer
+
+_UNCACHED = {"cache-control": "no-store, no-transform"}
+_HEADERS = _UNCACHED | {
+    "content-type": "text/event-stream; charset=utf-8",
+    "x-accel-buffering": "no",
+    # Django's GZipMiddleware would otherwise hold events back.
+    "content-encoding": "identity",
+}
+_RECONNECT_DELAY = b"retry: 1000\n\n"
+_KEEP_ALIVE = b": keep-alive\n\n"
+_STATUSES = {"job_not_found": 404, "invalid_field": 400}
+
+
+def events_response(client: Client, queue: str, id: str, request: Any) -> Operation[Any]:
+    empty, streaming = _response_classes(request)
+    try:
+        viewer = Viewer(client, queue, id, request.headers.get("last-event-id") or None)
+        first = yield from viewer.read_now()
+    except MillpondError as error:
+        if error.code not in _STATUSES:
+            raise
+        return empty(_STATUSES[error.code])
+    if viewer.is_done and not first:
+        return empty(204)
+    # Django reads the whole of an iterator that does not suit its server before it sends anything.
+    is_asgi = hasattr(request, "scope")
+    return streaming(_abody(viewer, first) if is_asgi else _body(viewer, first), headers=_HEADERS)
+
+
+def _response_classes(request: object) -> tuple[Any, Any]:
+    """Returns the constructors of a response with only a status, and of a streaming one."""
+    if hasattr(request, "META"):
+        django = importlib.import_module("django.http")
+        return lambda status: django.HttpResponse(status=status, headers=_UNCACHED), django.StreamingHttpResponse
+    if any(base.__module__ == "starlette.requests" for base in type(request).__mro__):
+        starlette = importlib.import_module("starlette.responses")
+        return lambda status: starlette.Response(status_code=status, headers=_UNCACHED), starlette.StreamingResponse
+    raise invalid_field("request", request, "a request of Django, Starlette or FastAPI")
+
+
+def _body(viewer: Viewer, first: list[Wire]) -> Iterator[bytes]:
+    yield _RECONNECT_DELAY + _messages(first)
+    with _ending_at_refusal():
+        while not viewer.is_done:
+            yield _messages(run(viewer.read()))
+
+
+async def _abody(viewer: Viewer, first: list[Wire]) -> AsyncIterator[bytes]:
+    yield _RECONNECT_DELAY + _messages(first)
+    with _ending_at_refusal():
+        while not viewer.is_done:
+            yield _messages(await arun(viewer.read()))
+
+
+@contextmanager
+def _ending_at_refusal() -> Iterator[None]:
+    """The browser then reconnects, and gets the status."""
+    try:
+        yield
+    except MillpondError as error:
+        if error.code not in _STATUSES:
+            raise
+
+
+def _messages(events: list[Wire]) -> bytes:
+    messages = (b"id: %b\ndata: %b\n\n" % (event["id"].encode(), encode(_for_browser(event))) for event in events)
+    return b"".join(messages) or _KEEP_ALIVE
+
+
+def _for_browser(event: Wire) -> Wire:
+    """Leaves errors out, because their messages and stacks can contain secrets."""
+    if event["type"] != "result":
+        return _camel_case(event)
+    shown = ("type", "id", "state", "output") if event["state"] == "completed" else ("type", "id", "state")
+    return {name: event[name] for name in shown if name in event}
+
+
+def _camel_case(fields: Wire) -> Wire:
+    """Renames fields as the TypeScript SDK does, so that a page works with either."""
+    renamed = {re.sub("_(.)", lambda match: match[1].upper(), name): value for name, value in fields.items()}
+    if "waitingFor" in renamed:
+        renamed["waitingFor"] = _camel_case(renamed["waitingFor"])
+    return renamed
