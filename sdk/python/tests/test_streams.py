@@ -107,6 +107,12 @@ def test_lost_refused_and_excess_chunks_do_not_harm_a_job(app, proxy, load_tasks
     proxy.before = lambda _, body: b'"data":"title"' in body and (413, b"<html>")
     chunks, gaps, logs = outcome("tell", "a")
     assert (chunks[-2:], gaps, logs) == (STORY[2:], ["dropped"], ["paused"])
+    refusals = [(400, b"<html>")] * 2
+    proxy.before = lambda path, _: path.endswith(":report") and refusals and refusals.pop()
+    chunks, gaps, logs = outcome("tell", "a")
+    assert (chunks[-2:], gaps, logs) == (STORY[2:], ["dropped"], ["paused"])
+    refusals += [(507, b'{"code": "storage_full", "effect": "none"}')]
+    assert outcome("tell", "a") == (STORY, [], ["paused"])
     proxy.before = lambda _, body: b'"chunks"' in body and unknown_field("chunks")
     assert [outcome("tell", "a") for _ in range(2)] == [([], [], ["paused"])] * 2
     assert process.output().count("emit() needs a newer") == 1
@@ -114,10 +120,9 @@ def test_lost_refused_and_excess_chunks_do_not_harm_a_job(app, proxy, load_tasks
 
 def test_a_full_buffer_counts_what_it_drops():
     buffer = ChunkBuffer()
-    for number in range(32_005):
-        buffer.add({"data": number, "after": 1})
+    assert sum(not buffer.add({"data": number, "after": 1}) for number in range(32 * 999 + 5)) == 5
     *pages, gap = buffer.take()
-    assert ([len(page) for page in pages], gap, bool(buffer)) == ([1000] * 32, [{"after": 1, "dropped": 5}], False)
+    assert ([len(page) for page in pages], gap, bool(buffer)) == ([999] * 32, [{"after": 1, "dropped": 5}], False)
 
 
 @pytest.mark.parametrize("mode", ["server", "inline", "unit"])

@@ -3,7 +3,8 @@
 from .._records import Wire
 from .._wire.json import encode
 
-_PAGE_CHUNKS_MAX = 1000
+# It leaves room in a report for the gap of a refused one.
+_PAGE_CHUNKS_MAX = 999
 # With a report's logs, it is below the default limit of nginx.
 _PAGE_BYTES_MAX = 512 << 10
 _PAGES_MAX = 32
@@ -17,10 +18,11 @@ class ChunkBuffer:
     def __bool__(self) -> bool:
         return bool(self._pages)
 
-    def add(self, chunk: Wire) -> None:
+    def add(self, chunk: Wire) -> bool:
+        """Returns false if it drops the chunk."""
         if len(self._pages) > _PAGES_MAX:
             self._pages[-1][0]["dropped"] += 1
-            return
+            return False
         size = len(encode(chunk))
         if self._pages and len(self._pages[-1]) < _PAGE_CHUNKS_MAX and self._last_page_bytes + size <= _PAGE_BYTES_MAX:
             self._pages[-1].append(chunk)
@@ -28,6 +30,7 @@ class ChunkBuffer:
         else:
             self._pages.append([chunk if len(self._pages) < _PAGES_MAX else gap_for([chunk])])
             self._last_page_bytes = size
+        return len(self._pages) <= _PAGES_MAX
 
     def take(self) -> list[list[Wire]]:
         pages = self._pages

@@ -28,7 +28,7 @@ _STATUSES = {"job_not_found": 404, "invalid_field": 400}
 def events_response(client: Client, queue: str, id: str, request: Any) -> Operation[Any]:
     empty, streaming = _response_classes(request)
     try:
-        viewer = Viewer(client, queue, id, request.headers.get("last-event-id") or None)
+        viewer = Viewer(client, queue, id, request.headers.get("last-event-id"))
         first = yield from viewer.read_now()
     except MillpondError as error:
         if error.code not in _STATUSES:

@@ -20,13 +20,13 @@ _RETRY_DELAY_MAX = 2.0
 
 class Viewer:
     def __init__(self, client: Client, queue: str, id: str, after: str | None) -> None:
-        if after is not None and not (isinstance(after, str) and _CURSOR.fullmatch(after)):
+        if after and not (isinstance(after, str) and _CURSOR.fullmatch(after)):
             raise invalid_field("after", after, "the id of an event")
         self.is_done = False
         self._client = client
         inline = _INLINE_CURSOR.fullmatch(after or "") if client.is_inline else None
         self._inline_seen_count = int(inline[1]) if inline else 0
-        self._job = given(queue=queue, id=id, after=None if inline else after)
+        self._job = given(queue=queue, id=id, after=None if inline else after or None)
         self._busy_until = 0.0
         self._retry_delay = RETRY_INTERVAL
         # At first, a proxy's 404 page means a wrong URL. Later, it means a deploy.

@@ -33,6 +33,7 @@ class Reporter:
         self._characters = 0
         self._chunks = ChunkBuffer()
         self._takes_chunks = True
+        self._unsent_gap: list[Wire] = []
         self._number = 0
         self._refused = False
         self._lone_failures = 0
@@ -49,13 +50,15 @@ class Reporter:
         return bool(self._fields or self._lines or self._chunks)
 
     def add(self, kind: str, value: Any) -> None:
-        if self._refused or (kind == "chunk" and not self._takes_chunks):
+        is_accepted = self._takes_chunks if kind == "chunk" else not self._refused
+        if not is_accepted:
             return
         if not self._has_unsent:
             self._stored = asyncio.Event()
         if kind == "chunk":
             self.has_emitted = True
-            self._chunks.add(value)
+            if not self._chunks.add(value):
+                self._warn_of_gap("its buffer is full")
             self._urgent.set()
         elif kind == "progress":
             self._fields["progress"] = value
@@ -71,6 +74,8 @@ class Reporter:
 
     async def flush(self) -> None:
         """Does not wait for later additions, because another branch of the task can go on emitting."""
+        if self._unsent_gap and self._stored.is_set():
+            self.add("chunk", self._unsent_gap.pop())
         self._flush_count += 1
         self._ending.set()
         self._urgent.set()
@@ -102,28 +107,36 @@ class Reporter:
         return reports
 
     async def _store(self, report: Wire) -> None:
-        """Repeats a refused report with a gap for its chunks, and then without them, to save its progress and logs."""
+        """Repeats a refused report with a gap for its chunks, and then without, to save its progress and logs."""
         self._number += 1
-        body: Wire = self._fence | report | {"number": self._number}
-        while not self._refused:
-            if not self._takes_chunks:
-                body.pop("chunks", None)
-            try:
-                refusal = await self._link.persist(functools.partial(self._send, body))
-            except MillpondError as error:
-                refusal = error
-            if refusal is None:
+        chunks = self._unsent_gap + report.pop("chunks", [])
+        self._unsent_gap = []
+        if chunks and self._takes_chunks:
+            if not (refusal := await self._persist(report | {"chunks": chunks})):
                 return
-            if "chunks" not in body:
-                self._give_up(refusal)
-            elif refusal.code == "unknown_field":
+            if refusal.code == "unknown_field":
                 self._takes_chunks = False
                 warn_once("emit() needs a newer Millpond server, so chunks are dropped; upgrade it")
-            elif "data" in body["chunks"][0]:
-                warn_once(f"dropped chunks of job {self._fence['id']}: {refusal.code}, status {refusal.status}")
-                body["chunks"] = [gap_for(body["chunks"])]
             else:
-                self._takes_chunks = False
+                self._warn_of_gap(f"{refusal.code}, status {refusal.status}")
+                gap = [gap_for(chunks)]
+                if not await self._persist(report | {"chunks": gap}):
+                    return
+                self._unsent_gap = gap
+        if any(report.values()) or "progress" in report:
+            await self._store_without_chunks(report)
+
+    async def _store_without_chunks(self, report: Wire) -> None:
+        if not self._refused and (refusal := await self._persist(report)):
+            self._refused = True
+            logger.warning("dropped the progress and logs of job %s: %s", self._fence["id"], refusal)
+
+    async def _persist(self, report: Wire) -> MillpondError | None:
+        try:
+            body = self._fence | report | {"number": self._number}
+            return await self._link.persist(functools.partial(self._send, body))
+        except MillpondError as error:
+            return error
 
     async def _send(self, body: Wire) -> MillpondError | None:
         """Returns a refusal, and raises an error that is worth another try."""
@@ -131,19 +144,20 @@ class Reporter:
             reply = await self._link.post(f"{self._path}:report", body)
         except MillpondError as error:
             # A full store refuses reports but accepts the settlement, which waits for this.
-            may_pass = is_worker_outage(error) if error.code == "unexpected_response" else is_transient(error)
+            is_patient = "chunks" in body or error.code == "unexpected_response"
+            may_pass = is_worker_outage(error) if is_patient else is_transient(error)
             if may_pass and not await self._delays_settlement():
                 raise
             return error
+        self._refused = False
         self._lone_failures = 0
         if reply.get("stream_full") and self._takes_chunks:
             self._takes_chunks = False
             logger.warning("the stream of job %s is full, so its further chunks are dropped", self._fence["id"])
         return None
 
-    def _give_up(self, error: MillpondError) -> None:
-        self._refused = True
-        logger.warning("dropped the progress and logs of job %s: %s", self._fence["id"], error)
+    def _warn_of_gap(self, reason: str) -> None:
+        warn_once(f"dropped chunks of job {self._fence['id']}: {reason}")
 
     async def _delays_settlement(self) -> bool:
         """Returns whether a report keeps failing although the settlement, which waits for it, could be stored."""
