@@ -1,7 +1,5 @@
 /** JSON for the inputs and results of tasks, which must not lose a value silently. */
 
-import { types } from 'node:util'
-
 import { isObject, messageOf, MillpondError } from './errors.js'
 
 /** Like `JSON.stringify`, but throws for a value that it would drop, empty or turn into null. */
@@ -29,7 +27,8 @@ function lossyKind(value: unknown): string | undefined {
   if (typeof value === 'function' || typeof value === 'symbol') return `a ${typeof value}`
   if (!isObject(value)) return undefined
   if (Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype) return undefined
-  if (types.isPromise(value)) return 'a Promise'
-  if (types.isMap(value)) return 'a Map'
-  return types.isSet(value) ? 'a Set' : undefined
+  // The tag identifies the values of another realm, such as a test runner's sandbox.
+  const tag: unknown = Reflect.get(value, Symbol.toStringTag)
+  const type = [Promise, Map, Set].find((each) => value instanceof each || tag === each.name)
+  return type && `a ${type.name}`
 }

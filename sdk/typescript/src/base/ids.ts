@@ -1,13 +1,17 @@
 /** Generated IDs. Ascending IDs and keys keep the server's index inserts at the end of the index. */
 
-import { randomUUID } from 'node:crypto'
-
 const COUNTER_MAX = 0xfff
 const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i
 
 let millisecond = -1
 let counter = 0
 let prefix = ''
+let randomUUID = (): string => crypto.randomUUID()
+
+/** @internal Replaces the global source, which an application's tests can lack or stub. */
+export function useRandomUuids(source: () => string): void {
+  randomUUID = source
+}
 
 /** Returns a UUIDv7 that sorts after all earlier ones of this process, even if the clock steps back. */
 export function newJobId(): string {

@@ -6,6 +6,7 @@
 
 import { endOfTick, now, setDeadline } from '../base/clock.js'
 import { MillpondError } from '../base/errors.js'
+import { IS_WORKERD } from '../base/runtime.js'
 import { isTransient, REQUEST_TIMEOUT_MS } from './connection.js'
 import { Overlap, OVERLAP_JOBS_MIN } from './overlap.js'
 
@@ -92,7 +93,7 @@ export interface Ordering<I, Result> {
 
 export class Coalescer<I extends Item, Result> {
   readonly #settings: CoalescerSettings<I, Result>
-  readonly #lanes = new Map<string, Lane<I, Result>>()
+  readonly #lanes = new Map<string | symbol, Lane<I, Result>>()
 
   constructor(settings: CoalescerSettings<I, Result>) {
     this.#settings = settings
@@ -129,6 +130,7 @@ export class Coalescer<I extends Item, Result> {
 
   async #run(lane: Lane<I, Result>): Promise<void> {
     await endOfTick()
+    const key = IS_WORKERD ? this.#seal(lane) : lane.key
     let next: Flight<I, Result> | undefined
     for (lane.progressAt = now(); next || lane.waiting.length > 0; await endOfTick()) {
       const flight: Flight<I, Result> = next ?? this.#start(lane)
@@ -143,7 +145,15 @@ export class Coalescer<I extends Item, Result> {
       for (const call of again) this.#expireWhileWaiting(lane, call)
       if (again.length > 0) lane.waiting = again.concat(lane.waiting)
     }
+    this.#lanes.delete(key)
+  }
+
+  /** Keeps later calls out of a lane, because they can belong to another request. Returns the lane's new key. */
+  #seal(lane: Lane<I, Result>): symbol {
+    const key = Symbol(lane.key)
     this.#lanes.delete(lane.key)
+    this.#lanes.set(key, lane)
+    return key
   }
 
   #countOfNext({ waiting }: Lane<I, Result>): number {

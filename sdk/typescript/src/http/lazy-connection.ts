@@ -3,6 +3,7 @@
 import { now } from '../base/clock.js'
 import type { ConnectOptions } from '../base/connect-options.js'
 import { MillpondError } from '../base/errors.js'
+import { IS_WORKERD } from '../base/runtime.js'
 import type { Connection, RequestOptions, Route } from './connection.js'
 import { checkConnectOptions, connect, REQUEST_TIMEOUT_MS, warnIfOverridden } from './connection.js'
 import { isRecording, refuseWhileRecording } from './recording.js'
@@ -26,6 +27,7 @@ export function targetOf(options: ConnectOptions): Target {
 }
 
 export class LazyConnection implements Connection {
+  readonly isolatesCalls = IS_WORKERD
   onOpen: (() => void) | undefined
   #target: Target
   #opening: Promise<Connection> | undefined
@@ -99,12 +101,13 @@ export class LazyConnection implements Connection {
 
   #connect(): Promise<Connection> {
     if (this.#closing) return Promise.reject(new MillpondError('closed', 'the connection is closed'))
-    if (this.#opening) return this.#opening
+    if (this.#open) return Promise.resolve(this.#open)
+    if (this.#opening && !this.isolatesCalls) return this.#opening
     const opening: Promise<Connection> = this.#target.open().then(
       (connection) => {
-        if (this.#opening === opening) this.#open = connection
+        if (this.#opening === opening || this.isolatesCalls) this.#open ??= connection
         this.onOpen?.()
-        return connection
+        return this.isolatesCalls ? (this.#open ?? connection) : connection
       },
       (error: unknown) => {
         if (this.#opening === opening) this.#opening = undefined

@@ -13,6 +13,7 @@ const EXPECTED_FIELDS: [route: RegExp, fields: string[]][] = [
   [/\/jobQueues\/[^/]+:(send|fetch|complete|fail|release|touch|report|step)$/, ['results', 'jobs', 'ids']],
   [/\/jobQueues\/[^/]+\/jobs\/[^/]+(:call|\/steps\/\d+\/children)$/, ['outcome', 'children']],
   [/\/workers:(watch|abandon)$/, ['ready', 'released_count']],
+  [/\/jobs:follow$/, ['jobs']],
   [/\/v1(\/orgs(\/[^/]+){5})?\/jobQueues\/[^/]+\/jobs\/[^/:]+(\/steps|\/parents)?$/, ['state', 'steps', 'jobs']],
   [/\/(jobBatches\/[^/]+:add|jobs:(commit|declare))$/, ['results', 'affected_counts']],
   [/\/jobQueues\/[^/]+:(hold|schedule)$/, ['spec', 'expression']],

@@ -1,7 +1,7 @@
 /** When a worker repeats a request. */
 
-import { now, sleep } from '../base/clock.js'
 import { hasCode, MillpondError } from '../base/errors.js'
+import { now, sleep } from '../base/timers.js'
 
 /** Below a third of the shortest heartbeat, which is all the time that a restarted server has to allow. */
 export const RETRY_MS = 250

@@ -1,7 +1,7 @@
 /** What a connection's server supports. It is assumed to have a feature until it refuses that. */
 
-import { now } from '../base/clock.js'
 import { hasCode } from '../base/errors.js'
+import { now } from '../base/timers.js'
 import { PROBE_INTERVAL_MS } from './retry.js'
 
 /** A route, or a field of a request, that an older server lacks. */

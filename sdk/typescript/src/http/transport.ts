@@ -11,6 +11,15 @@ import { buildConnector, Client, Pool, type Dispatcher } from 'undici/index.js'
 import type { Attachment } from '../attached/index.js'
 import { clearTimeout, globalTimersAreFake, setDeadline, setTimeout } from '../base/clock.js'
 import { messageOf, MillpondError } from '../base/errors.js'
+import {
+  exchangeFailure,
+  peerOf,
+  type Endpoint,
+  type Exchanger,
+  type Method,
+  type Request,
+  type Response
+} from './exchange.js'
 
 /** Maximum connections for calls without a signal; further calls wait for a free one. */
 const SHARED_CONNECTIONS = 64
@@ -20,23 +29,7 @@ const NO_TIMEOUTS: Client.Options = { headersTimeout: 0, bodyTimeout: 0 }
 /** How long a cancelled request waits for the server to respond or to close the connection. */
 const CANCEL_TIMEOUT_MS = 2000
 
-export type Method = 'GET' | 'POST' | 'PATCH' | 'DELETE'
-
-export interface Request {
-  method: Method
-  path: string
-  headers: Record<string, string>
-  body: string | undefined
-  /** Closes the connection after the response. */
-  reset?: boolean
-}
-
-export interface Response {
-  status: number
-  /** By name in lower case. They are read only from status 300. */
-  headers?: Map<string, string>
-  body: Buffer
-}
+export type { Method, Request, Response }
 
 /** Receives the timeout of a request that was sent, and returns a later deadline to keep waiting. */
 type Extend = (error: MillpondError) => number | undefined
@@ -47,16 +40,8 @@ interface Dedicated {
   socket?: Socket
 }
 
-/** How to connect to the server without the transport. */
-export interface Endpoint {
-  origin: string
-  /** The certificate authorities to trust in place of Node's, as PEM. */
-  ca: string[] | undefined
-  /** Returns the Unix socket to use, if any. That of an attached server can change after a takeover. */
-  socketPath(): string | undefined
-}
-
-export class Transport {
+export class Transport implements Exchanger {
+  readonly isolatesCalls = false
   readonly endpoint: Endpoint
   readonly #origin: string
   readonly #attached: Attachment['server'] | undefined
@@ -93,14 +78,9 @@ export class Transport {
 
   get server(): { address: string; port?: number } {
     if (this.#attached) return { address: this.#attached.socketPath }
-    const { hostname, port, protocol } = new URL(this.#origin)
-    return { address: hostname.replace(/^\[|\]$/g, ''), port: Number(port) || (protocol === 'https:' ? 443 : 80) }
+    return peerOf(this.#origin)
   }
 
-  /**
-   * Rejects with `unreachable` if the request was not sent, and with `connection_lost` if it may have been. It does
-   * so at `deadline` at the latest.
-   */
   send(request: Request, deadline: number, signal?: AbortSignal): Promise<Response> {
     // undici waits for the global `setImmediate` before it reuses a connection, and a fake one never fires.
     if (globalTimersAreFake()) return this.#sendDedicated(this.#open(), { ...request, reset: true }, deadline, signal)
@@ -228,14 +208,9 @@ export class Transport {
   }
 
   #failure(cause: Error, sent: boolean): MillpondError {
-    const [code, what] = sent ? ['connection_lost', 'no response from'] : ['unreachable', 'cannot reach']
     const address = this.#attached?.socketPath ?? this.#origin
     const reason = this.#attached?.failure ?? messageOf(cause)
-    return new MillpondError(code, `${what} the Millpond server at ${address}: ${reason}`, {
-      retryable: true,
-      effect: sent ? 'unknown' : 'none',
-      cause
-    })
+    return exchangeFailure(address, reason, cause, sent)
   }
 }
 

@@ -14,10 +14,11 @@ import type { JobStep, RetryOptions, SentSignal, SignalOptions, Steps, Waits } f
 import type * as T from '../wire/types.js'
 import type { Session } from '../worker/session.js'
 import { classesOf } from '../worker/steps/checks.js'
+import { sendSignal } from '../worker/steps/requests.js'
 import type { ErrorClass } from '../worker/steps/types.js'
 import { Worker, WORKER_OPTIONS, type BatchWorkerOptions, type WorkerOptions } from '../worker/worker.js'
 import type { Calls } from './calls/types.js'
-import type { BatchHandler, BatchWorkContext, Handler, WorkContext } from './handler.js'
+import type { BatchEmitter, BatchHandler, BatchWorkContext, Emitter, Handler, WorkContext } from './handler.js'
 import { batchKind, jobKind } from './handler.js'
 import { readRelatives } from './relatives.js'
 import { waitForResult } from './result.js'
@@ -137,7 +138,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Starts a worker that calls `handler` for each job. Fails if the queue is missing or an option is invalid. */
   async work(
-    handler: Handler<Data, Output, WorkContext<Output> & Steps & Waits & Calls>,
+    handler: Handler<Data, Output, WorkContext<Output> & Steps & Waits & Calls & Emitter>,
     given: WorkerOptions & { errors?: ErrorClass | readonly ErrorClass[] } = {}
   ): Promise<Worker> {
     refuseUnknown(given, [...WORKER_OPTIONS, 'errors'])
@@ -153,7 +154,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Starts a worker that calls `handler` with up to `batchSize` jobs. */
   async workBatches(
-    handler: BatchHandler<Data, Output, BatchWorkContext>,
+    handler: BatchHandler<Data, Output, BatchWorkContext & BatchEmitter>,
     options: BatchWorkerOptions
   ): Promise<Worker> {
     refuseUnknown(options, [...WORKER_OPTIONS, 'batchSize'])
@@ -251,13 +252,16 @@ export class JobQueue<Data = unknown, Output = unknown> {
    * whose `cause` is the stored error, or with `job_cancelled`, `job_not_found`, `output_unavailable` or
    * `result_timeout`.
    */
-  result(id: string, options: T.ResultOptions = {}): Promise<Output> {
-    return waitForResult(this.#connection, this.name, id, options)
+  result(id: string, options?: T.ResultOptions): Promise<Output>
+  /** @internal Counts the timeout from `startedAt`. */
+  result(id: string, options: T.ResultOptions, startedAt: number): Promise<Output>
+  result(id: string, options: T.ResultOptions = {}, startedAt?: number): Promise<Output> {
+    return waitForResult(this.#connection, this.name, id, options, startedAt)
   }
 
   /** Sends a signal, which the job keeps until its `receiveSignal` takes it. A finished job rejects with `invalid_state`. */
   sendSignal(id: string, name: string, data?: unknown, options: SignalOptions = {}): Promise<SentSignal> {
-    return this.#session.steps.signal(this.name, id, name, data, options)
+    return sendSignal(this.#connection, this.name, id, name, data, options)
   }
 
   /** Returns a job's steps, sleeps, waits and signals, in the order in which they were stored. */

@@ -5,7 +5,7 @@ import { call, pages } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
 import { jobPath } from '../wire/paths.js'
 import type { JobAddress, Relative, RelativesOptions } from '../wire/types.js'
-import { outputNotStored } from './result.js'
+import { outputNotStored } from './result-polls.js'
 
 type Kind = 'parents' | 'children'
 

@@ -4,6 +4,7 @@ import { checkObject, invalidField, refuseUnknown } from '../base/errors.js'
 import { checkRequestTimeout } from '../http/connection.js'
 import { isRecording, record } from '../http/recording.js'
 import { createdIds } from '../send/batching.js'
+import { jobInputOf } from '../send/one-job.js'
 import { throughMiddleware } from '../send/outgoing.js'
 import { postJobs } from '../send/traced.js'
 import { withCarrier } from '../tracing/carrier.js'
@@ -45,10 +46,7 @@ export class Sender<Data> {
   }
 
   async #send(data: Data, options: SendOptions): Promise<T.SendResult> {
-    const { request_timeout_ms: timeoutMs, ...job } = toWire<JobInput & { request_timeout_ms?: number }>(options)
-    checkRequestTimeout(timeoutMs)
-    if (job.data !== undefined) throw invalidField('options.data', job.data, 'data as the first argument')
-    job.data = data
+    const { job, timeoutMs } = jobInputOf(data, options)
     const send = { name: 'send', destination: this.#queue, jobs: [job], idsOf: createdId }
     return this.#session.tracing.send<T.SendResult>(send, async (carrier) => {
       try {

@@ -1,7 +1,8 @@
 /** Changes the state of given jobs of one queue, and keeps the client's own workers informed. */
 
-import { checkBoolean, hasCode, invalidField, refuseUnknown } from '../base/errors.js'
+import { hasCode, invalidField, refuseUnknown } from '../base/errors.js'
 import { call } from '../http/api.js'
+import { requeueFields } from '../send/one-job.js'
 import type { Db } from '../transactions/index.js'
 import { jobQueuePath } from '../wire/paths.js'
 import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
@@ -40,10 +41,7 @@ export class Settler {
   }
 
   async requeue(verb: 'resume' | 'retry', jobs: Targets, options: RetryOptions): Promise<string[]> {
-    refuseUnknown(options, ['discardSteps'])
-    const { discardSteps = false } = options
-    checkBoolean('discardSteps', discardSteps)
-    return this.settle(verb, jobs, {}, [], discardSteps ? { discardSteps } : undefined)
+    return this.settle(verb, jobs, {}, [], requeueFields(options))
   }
 
   async settle(

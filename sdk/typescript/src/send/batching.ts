@@ -14,6 +14,7 @@ import type { JobInput, JobReference, SendOutcome } from '../wire/parts.js'
 import { jobQueuePath } from '../wire/paths.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../wire/request-limits.js'
 import { sendInPages } from './bulk-send.js'
+import { ofGeneratedId } from './one-job.js'
 import { sendWithFallback } from './traced.js'
 
 export const JOB_LIMITS: Limits = { items: JOBS_PER_REQUEST, bytes: BYTES_PER_REQUEST }
@@ -115,10 +116,7 @@ export class JobBatcher {
       this.#connection.server.noteRefusal('after', error)
       throw error
     })
-    // Only an earlier attempt of this request can have stored an ID that was generated for it.
-    return results.map((result, index) =>
-      result.reason === 'duplicate_id' && jobs[index]?.generatedId ? { id: result.id, created: true } : result
-    )
+    return results.map((result, index) => (jobs[index]?.generatedId ? ofGeneratedId(result) : result))
   }
 
   async #postSettlements(items: Settling[]): Promise<boolean[]> {

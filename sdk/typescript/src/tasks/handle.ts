@@ -1,17 +1,19 @@
 /** A reference to one job of a task. If another job has taken its place, every call acts on that one. */
 
-import { now } from '../base/clock.js'
 import { hasCode, unless } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
+import { now } from '../base/timers.js'
+import { followJob } from '../follow/events.js'
+import { eventsResponse } from '../follow/response.js'
+import type { EventsOptions, EventsRequest, JobEvent } from '../follow/types.js'
 import type { Connection } from '../http/connection.js'
 import type { JobQueue } from '../queues/job-queue.js'
-import { waitForResult } from '../queues/result.js'
 import { readSurvivor } from '../queues/survivor.js'
 import { jobPath } from '../wire/paths.js'
 import { parse, type InputOf } from '../wire/schema.js'
+import { declaredSchema } from '../wire/signals.js'
 import type { JobStep, RetryOptions, SentSignal, SignalOptions, SignalSchemas } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
-import { declaredSchema } from '../worker/steps/checks.js'
 
 /** @internal */
 export interface Sent {
@@ -19,6 +21,13 @@ export interface Sent {
   created?: boolean
   reason?: T.RefusalReason
   existingId?: string
+}
+
+/** @internal The calls of a job queue that a handle needs. */
+export interface JobCalls<Result> extends Pick<JobQueue, 'name' | 'sendSignal' | 'steps'> {
+  result(id: string, options: T.ResultOptions, startedAt: number): Promise<Result>
+  cancelJobs(id: string): Promise<string[]>
+  retryJobs(id: string, options?: RetryOptions): Promise<string[]>
 }
 
 export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalSchemas> {
@@ -30,16 +39,11 @@ export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalS
   /** Why no job was created. */
   readonly reason: T.RefusalReason | undefined
   readonly #connection: Connection
-  readonly #queue: JobQueue<unknown, Result>
+  readonly #queue: JobCalls<Result>
   readonly #signals: SignalSchemas | undefined
 
   /** @internal */
-  constructor(
-    connection: Connection,
-    queue: JobQueue<unknown, Result>,
-    sent: Sent,
-    signals: SignalSchemas | undefined
-  ) {
+  constructor(connection: Connection, queue: JobCalls<Result>, sent: Sent, signals: SignalSchemas | undefined) {
     this.id = sent.existingId ?? sent.id
     this.queue = queue.name
     this.created = sent.created
@@ -52,7 +56,23 @@ export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalS
   /** Waits for the job's result as {@link JobQueue.result} does. In a transaction, call it after the commit. */
   result(options: T.ResultOptions = {}): Promise<Result> {
     const startedAt = now()
-    return this.#follow((id) => waitForResult<Result>(this.#connection, this.queue, id, options, startedAt))
+    return this.#follow((id) => this.#queue.result(id, options, startedAt))
+  }
+
+  /**
+   * Yields the job's state, place in line, progress and chunks, and ends after its result. It waits through an outage of
+   * any length, and throws `job_not_found`. In a transaction, call it after the commit.
+   */
+  events<Chunk = unknown>(options: EventsOptions = {}): AsyncGenerator<JobEvent<Result, Chunk>, void, undefined> {
+    return followJob(this.#connection, this, options) as AsyncGenerator<JobEvent<Result, Chunk>, void, undefined>
+  }
+
+  /**
+   * Returns the job's events as server-sent events, from the request's `Last-Event-ID` on and without a failed job's
+   * error. Check first that the user may see the job.
+   */
+  eventsResponse(request: EventsRequest): Promise<Response> {
+    return eventsResponse(this.#connection, this, request)
   }
 
   /** Returns the job with its state, progress, logs and failed attempts. Rejects with `job_not_found`. */

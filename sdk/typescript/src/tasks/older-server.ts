@@ -2,11 +2,11 @@
 
 import { hasCode, MillpondError } from '../base/errors.js'
 import { call } from '../http/api.js'
+import type { Connection } from '../http/connection.js'
 import { isUnknownField } from '../http/server.js'
-import { JobQueue } from '../queues/job-queue.js'
+import type { JobQueue } from '../queues/job-queue.js'
 import type * as T from '../wire/types.js'
-import type { Session } from '../worker/session.js'
-import { QUEUE_DEFAULTS } from './options.js'
+import { QUEUE_DEFAULTS } from './sending.js'
 
 /** Lists the declared options, which tells one that a deploy has removed from one that an operator has set. */
 const ANNOTATION = 'typescript-task-options'
@@ -14,11 +14,11 @@ const ANNOTATION = 'typescript-task-options'
 const RESTORABLE = { ...QUEUE_DEFAULTS, tierWeights: null, onFailure: null, onFailureTask: null }
 
 /** Returns false if the queue exists. */
-export async function createQueue(session: Session, name: string, options: T.JobQueueOptions): Promise<boolean> {
+export async function createQueue(connection: Connection, name: string, options: T.JobQueueOptions): Promise<boolean> {
   try {
     const body = { ...QUEUE_DEFAULTS, ...annotated(options) }
     const request = { query: { queueId: name }, body, idempotent: true, untraced: true }
-    await call(session.connection, 'POST', '/jobQueues', request)
+    await call(connection, 'POST', '/jobQueues', request)
     return true
   } catch (error) {
     if (hasCode(error, 'queue_already_exists')) return false
@@ -31,9 +31,8 @@ export async function createQueue(session: Session, name: string, options: T.Job
 }
 
 /** Creates a queue, or gives an existing one the declared options. */
-export async function applyToQueue(session: Session, name: string, options: T.JobQueueOptions): Promise<void> {
-  if (await createQueue(session, name, options)) return
-  const queue = new JobQueue(session, name)
+export async function applyToQueue(connection: Connection, queue: JobQueue, options: T.JobQueueOptions): Promise<void> {
+  if (await createQueue(connection, queue.name, options)) return
   const { spec } = await queue.get()
   const before = spec.annotations[ANNOTATION]?.split(' ') ?? missingSafeguards(spec)
   const restored = Object.entries(RESTORABLE).filter(([option]) => before.includes(option))

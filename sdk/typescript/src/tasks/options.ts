@@ -1,53 +1,21 @@
 /** The options of a task, and which of them belong to its jobs, its queue and its worker. */
 
 import { TIMER_MAX_MS } from '../base/clock.js'
-import { checkBoolean, checkInteger, checkObject, invalidField, isObject, refuseUnknown } from '../base/errors.js'
-import { toWire } from '../wire/convert.js'
+import { checkBoolean, checkInteger, invalidField, refuseUnknown } from '../base/errors.js'
 import type { StandardSchema } from '../wire/schema.js'
 import type { SignalSchemas } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
-import { checkName, checkSchema, classesOf } from '../worker/steps/checks.js'
+import { classesOf } from '../worker/steps/checks.js'
 import type { ErrorClass } from '../worker/steps/types.js'
 import { CONCURRENCY_MAX, type WorkerOptions } from '../worker/worker.js'
 import type { FailureSettings } from './kind.js'
 import { retryFilterOf } from './retry-filter.js'
+import { JOB, pick, QUEUE, sendSettingsOf, type SendSettings } from './sending.js'
 
 const CONCURRENCY = 8
-const DAY_MS = 86_400_000
 /** The server's largest `INTERVAL` of seconds. */
 const INTERVAL_MAX_MS = 1e12
 
-/** These have no defaults here, because servers before 0.5.0 refuse their fields. */
-const FAILURE = ['onFailure', 'onFailureTask'] as const
-type FailureOption = (typeof FAILURE)[number]
-
-const JOB_DEFAULTS: Required<Omit<T.JobOptions, FailureOption>> = {
-  retryLimit: 3,
-  retryDelayMs: 1000,
-  retryBackoff: true,
-  retryDelayMaxMs: 3_600_000,
-  retryFactorPermille: null,
-  heartbeatMs: 30_000,
-  expireInMs: 900_000,
-  retentionMs: 14 * DAY_MS,
-  deleteAfterMs: 7 * DAY_MS,
-  deadLetter: null,
-  onComplete: null,
-  rerunLost: false
-}
-
-/** What a task's queue has for an option that the task does not declare. */
-export const QUEUE_DEFAULTS: Required<Omit<T.JobQueueChanges, 'annotations' | 'fair' | 'tierWeights' | FailureOption>> =
-  {
-    ...JOB_DEFAULTS,
-    rateLimit: null,
-    groupRateLimit: null,
-    concurrencyMax: null,
-    warningSize: 10_000
-  }
-
-const JOB = [...Object.keys(JOB_DEFAULTS), ...FAILURE, 'priority']
-const QUEUE = [...Object.keys(QUEUE_DEFAULTS), ...FAILURE, 'policy', 'fair', 'tierWeights']
 const WORKER = ['concurrency', 'timeoutMs', 'groupLimit', 'minPriority', 'maxPriority', 'ignoreGroups']
 const OWN = ['schema', 'signals', 'errors', 'schedule', 'logFailures', 'retryOn', 'noRetryOn']
 const OPTIONS = [...new Set([...OWN, ...WORKER, ...JOB, ...QUEUE])]
@@ -123,60 +91,27 @@ export interface TaskOptions<Input = unknown>
 }
 
 /** A task's options by their use. */
-export interface Settings extends FailureSettings {
-  schema: StandardSchema | undefined
-  signals: SignalSchemas | undefined
+export interface Settings extends SendSettings, FailureSettings {
   errors: ErrorClass[]
   schedule: TaskSchedule | undefined
-  job: T.SendOptions
-  queue: T.JobQueueOptions
   worker: WorkerOptions
 }
 
 /** Checks what can be checked without the server. */
 export function settingsOf(options: TaskOptions): Settings {
   refuseUnknown(options, OPTIONS)
-  const {
-    schema,
-    signals,
-    errors,
-    schedule,
-    retryOn,
-    noRetryOn,
-    logFailures = true,
-    concurrency = CONCURRENCY,
-    ...rest
-  } = options
-  if (schema !== undefined) checkSchema('schema', schema)
-  if (signals !== undefined) checkObject('signals', signals)
-  for (const [name, each] of Object.entries(signals ?? {})) {
-    checkName(name)
-    checkSchema(`signals.${name}`, each)
-  }
+  const { errors, schedule, retryOn, noRetryOn, logFailures = true, concurrency = CONCURRENCY, ...rest } = options
   checkBoolean('logFailures', logFailures)
   checkInteger('concurrency', concurrency, 1, CONCURRENCY_MAX)
   if (rest.timeoutMs !== undefined) checkInteger('timeoutMs', rest.timeoutMs, 1, TIMER_MAX_MS)
-  rest.onFailure = failureQueueOf(rest.onFailure)
-  toWire(rest)
-  const pick = (names: string[]) =>
-    Object.fromEntries(Object.entries(rest).filter(([name, value]) => value !== undefined && names.includes(name)))
   return {
-    schema,
-    signals,
+    ...sendSettingsOf(rest),
     errors: Object.entries({ errors, retryOn, noRetryOn }).flatMap(([field, given]) => classesOf(field, given) ?? []),
     schedule: schedule === undefined ? undefined : scheduleOf(schedule),
     logFailures,
     mayRetry: retryFilterOf(retryOn, noRetryOn),
-    job: pick(JOB),
-    queue: pick(QUEUE),
-    worker: { ...pick(WORKER), concurrency }
+    worker: { ...pick(rest, WORKER), concurrency }
   }
-}
-
-function failureQueueOf(given: unknown): string | null | undefined {
-  if (given === undefined || given === null || typeof given === 'string') return given
-  if (isObject(given) && typeof given.name === 'string') return given.name
-  throw invalidField('onFailure', given, 'a task or its name')
 }
 
 function scheduleOf(given: string | TaskSchedule | TaskInterval): TaskSchedule {

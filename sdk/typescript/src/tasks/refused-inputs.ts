@@ -4,7 +4,7 @@ import { now } from '../base/clock.js'
 import { MillpondError } from '../base/errors.js'
 import type { JobContext } from '../queues/handler.js'
 import type { JobQueue } from '../queues/job-queue.js'
-import { REFUSED_INPUT_LINE } from '../queues/result.js'
+import { REFUSED_INPUT_LINE } from '../queues/result-polls.js'
 import type { ActiveJob } from '../wire/types.js'
 import { SnoozeError } from '../worker/delays.js'
 

@@ -1,14 +1,6 @@
 /** A handler with its own queue. A job's payload is the bare input, so any client can send or work it. */
 
-import {
-  checkFunction,
-  checkObject,
-  hasCode,
-  invalidField,
-  isObject,
-  MillpondError,
-  TerminalError
-} from '../base/errors.js'
+import { checkFunction, checkObject, hasCode, invalidField, MillpondError, TerminalError } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 import { newJobId } from '../base/ids.js'
 import { recordSends, type RecordedSend } from '../http/recording.js'
@@ -21,16 +13,16 @@ import { segment } from '../wire/paths.js'
 import { asJson, isPromise, parse, type Json } from '../wire/schema.js'
 import type { SignalSchemas, Steps } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
+import { chunkJson } from '../worker/chunks.js'
 import { HandlerSteps } from '../worker/steps/handler-steps.js'
 import { LocalJournal } from '../worker/steps/local.js'
 import { JobHandle, type Sent } from './handle.js'
 import { taskJob, type TaskJob } from './job.js'
 import { LocalCalls } from './local-calls.js'
-import { QUEUE_DEFAULTS, settingsOf, type Settings, type TaskOptions } from './options.js'
-import { linkedQueues } from './queues.js'
+import { settingsOf, type Settings, type TaskOptions } from './options.js'
 import type { RefusedInputs } from './refused-inputs.js'
-
-const NAME = /^(?!\.\.?$)[\w.~-]{1,255}$/
+import { linkedQueues } from './sender-queues.js'
+import { checkTaskName, QUEUE_DEFAULTS, withDeclared, type Arguments } from './sending.js'
 
 /** Returning completes the job with that result, which must be JSON. Throwing fails the attempt. */
 export type TaskHandler<Input, Output, Signals extends SignalSchemas = SignalSchemas> = (
@@ -41,16 +33,13 @@ export type TaskHandler<Input, Output, Signals extends SignalSchemas = SignalSch
 /** The options of one job. They override those of its task. */
 export interface EnqueueOptions extends T.SendOptions, T.RequestTimeout, InTransaction {}
 
-/** A task that needs no input can be called without one. */
-type Arguments<Input, Options> = undefined extends Input
-  ? [input?: Input, options?: Options]
-  : [input: Input, options?: Options]
-
 /** The parts of a running job that a unit test provides. */
 type JobStub = Partial<Omit<TaskJob, 'batch'>> & {
   batch?: Partial<JobBatch> | undefined
   /** Receives the handler's sends, and no call reaches a server. Default: calls go to the client's server. */
   sent?: RecordedSend[]
+  /** Receives the values that the handler emits. */
+  emitted?: unknown[]
   /**
    * Replaces each step or call of these names with a result, or with a function. That of a call gets the input of each
    * child in turn.
@@ -103,9 +92,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
 
   /** @internal */
   constructor(registry: TaskSender, name: string, options: TaskOptions, handler?: TaskHandler<unknown, Output>) {
-    if (typeof name !== 'string' || !NAME.test(name)) {
-      throw invalidField('name', name, '1 to 255 letters, digits and _.~-')
-    }
+    checkTaskName(name)
     if (handler !== undefined) checkFunction('handler', handler)
     this.name = name
     this.#subject = `the input of task ${name}`
@@ -138,7 +125,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   enqueue(input?: unknown, given?: EnqueueOptions): Promise<JobHandle<Json<Output>, Signals>> {
     return this.registry.sending(async () => {
       const text = encode('input', input)
-      const [data, options] = [JSON.parse(text) as unknown, this.#withDeclared(given)]
+      const [data, options] = [JSON.parse(text) as unknown, withDeclared(this.settings.job, given)]
       const checking = this.check(data, 'input', text)
       if (checking) await checking
       const queues = [this.name, ...linkedQueues(options)]
@@ -149,10 +136,10 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   /** Returns a job without sending it. The schema checks it when it is sent. */
   prepare(...args: Arguments<Input, T.SendOptions>): PreparedJob<Json<Output>>
   prepare(input?: unknown, given?: T.NewJob<unknown> & InTransaction): PreparedJob<Json<Output>> {
-    const options = this.#withDeclared(given)
+    const options = withDeclared(this.settings.job, given)
     if (given?.data !== undefined) throw invalidField('options.data', given.data, 'the input as the first argument')
     if (given?.db !== undefined) throw invalidField('db', given.db, 'it in enqueueAll or flow.enqueue instead')
-    return new PreparedJob(this as Task<never>, { ...options, data: asJson(input) })
+    return new PreparedJob(this, { ...options, data: asJson(input) })
   }
 
   /** Returns the handle of a job of this task, without a request. */
@@ -170,14 +157,16 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   async run(input?: unknown, overrides?: JobStub): Promise<Output> {
     const handler = this.#handler
     if (!handler) throw new MillpondError('invalid_state', `task ${this.name} has no handler`)
-    const { sent, steps: stubs = {}, ...fields } = overrides ?? {}
+    const { sent, emitted = [], steps: stubs = {}, ...fields } = overrides ?? {}
     if (sent !== undefined && !Array.isArray(sent)) throw invalidField('sent', sent, 'an array')
+    if (!Array.isArray(emitted)) throw invalidField('emitted', emitted, 'an array')
     checkObject('steps', stubs)
     const data = asJson(input)
     const job: JobStub = {
       ...{ id: newJobId(), queue: this.name, data, retryCount: 0, signal: new AbortController().signal },
       retryLimit: this.settings.job.retryLimit ?? QUEUE_DEFAULTS.retryLimit,
       ...{ progress() {}, log() {}, complete: ({ output }) => Promise.resolve(output as never) },
+      emit: (value) => void emitted.push(JSON.parse(chunkJson(value))),
       parentOutputs: () => Promise.resolve({} as never),
       ...fields
     }
@@ -224,15 +213,6 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
       return refuse(error)
     }
     return isPromise(input) ? input.then(handle, refuse) : handle(input)
-  }
-
-  #withDeclared<Options extends T.SendOptions>(given: Options | undefined): Options | T.SendOptions {
-    if (given === undefined) return this.settings.job
-    if (!isObject(given)) throw invalidField('options', given, 'an object')
-    if (isObject(given.onFailure)) throw invalidField('onFailure', given.onFailure, 'the name of a task or queue')
-    const options: Record<string, unknown> = { ...this.settings.job }
-    for (const [name, value] of Object.entries(given)) if (value !== undefined) options[name] = value
-    return options
   }
 }
 

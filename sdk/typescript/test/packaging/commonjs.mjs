@@ -15,7 +15,7 @@ const modules = resolve(import.meta.dirname, '../../node_modules')
 const runners = resolve(import.meta.dirname, '../support/runners/node_modules')
 /** Node as it was before 20.19 and 22.12. */
 const WITHOUT_REQUIRE_ESM = '--no-experimental-require-module'
-const ESM_ONLY_ENTRIES = ['app', 'notusbase', 'workpool']
+const ESM_ONLY_ENTRIES = ['app', 'edge', 'notusbase', 'workpool']
 
 let project
 before(async () => {

@@ -57,7 +57,9 @@ test('a Git URL installs the SDK, and the PATH supplies the binary', async (t) =
   await t.test('with its command and subpaths', async () => {
     const cli = await run(cwd, 'env', `PATH=${PATH}`, 'node_modules/.bin/millpond', '--version')
     assert.deepEqual(cli, { stdout: `millpond ${version}\n`, stderr: '' })
-    const imports = ['app', 'pg-boss', 'testing', 'workpool'].map((name) => `import 'millpond/${name}'`).join('\n')
+    const imports = ['app', 'edge', 'pg-boss', 'testing', 'workpool']
+      .map((name) => `import 'millpond/${name}'`)
+      .join('\n')
     assert.equal((await run(cwd, process.execPath, '--input-type=module', '-e', imports)).stderr, '')
   })
 

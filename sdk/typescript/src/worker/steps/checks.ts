@@ -15,13 +15,12 @@ import { encode } from '../../base/exact-json.js'
 import { wellFormedJson } from '../../base/well-formed.js'
 import { copy } from '../../send/outgoing.js'
 import { duration } from '../../wire/convert.js'
-import type { StandardSchema } from '../../wire/schema.js'
+import { checkSchema, NAME_BYTES_MAX } from '../../wire/signals.js'
 import type { CallOptions, StepOptions, WaitOptions } from '../../wire/step-types.js'
 import { checkDelay, DELAY_MAX_MS } from '../delays.js'
-import type { Children, ErrorClass, StepSettings } from './types.js'
+import type { Children, ErrorClass } from './types.js'
 
 /** The server's limits. */
-const NAME_BYTES_MAX = 255
 const RESULT_BYTES_MAX = 1024 * 1024
 const RETRIES_MAX = 1_000_000
 const CHILDREN_MAX = 1_000_000
@@ -55,24 +54,6 @@ export function checkStepOptions(options: StepOptions): void {
   if (retries === undefined) throw invalidField('retryDelayMs', retryDelayMs, 'none without retries')
   duration('retryDelayMs', retryDelayMs)
   checkDelay(retryDelayMs, DELAY_MAX_MS, 'retryDelayMs')
-}
-
-/** Returns the schema of a signal, and refuses a name that a task with signals does not declare. */
-export function declaredSchema(signals: StepSettings['signals'], name: string): StandardSchema | undefined {
-  if (!signals || Object.hasOwn(signals, name)) return signals?.[name]
-  throw invalidField('name', name, `one of the task's signals: ${Object.keys(signals).join(', ')}`)
-}
-
-export function checkSchema(field: string, schema: StandardSchema): void {
-  if (typeof schema?.['~standard']?.validate !== 'function') {
-    throw invalidField(field, schema, 'a Standard Schema, such as one of zod, Valibot or ArkType')
-  }
-}
-
-export function checkName(name: unknown): void {
-  if (typeof name === 'string' && /^[^\p{Cc}\p{Surrogate}]+$/u.test(name) && Buffer.byteLength(name) <= NAME_BYTES_MAX)
-    return
-  throw invalidField('name', name, `1 to ${NAME_BYTES_MAX} bytes without control characters`, NAME_BYTES_MAX)
 }
 
 /** Returns the JSON text of a result, if there is one. */

@@ -4,24 +4,16 @@ import { callerNames } from '../../base/callers.js'
 import { checkFunction, invalidField, isObject } from '../../base/errors.js'
 import { errorsIn } from '../../base/stored-error.js'
 import { isPromise } from '../../wire/schema.js'
+import { checkName, declaredSchema } from '../../wire/signals.js'
 import type { CallOptions, Steps, WaitOptions, Waits } from '../../wire/step-types.js'
+import type { Origin } from '../chunks.js'
 import { SnoozeError } from '../delays.js'
 import type { StepFailure } from '../settlement.js'
 import type { Call } from './call.js'
-import {
-  checked,
-  checkName,
-  checkStepOptions,
-  childrenOf,
-  declaredSchema,
-  sleepForMs,
-  sleepMs,
-  sleepUntilMs,
-  waitMs
-} from './checks.js'
+import { checked, checkStepOptions, childrenOf, sleepForMs, sleepMs, sleepUntilMs, waitMs } from './checks.js'
 import { endReturned, endThrown, limitSnoozes, passedOn } from './ending.js'
 import { Race } from './race.js'
-import { isInStep, RunSteps } from './run-step.js'
+import { enclosingStep, isInStep, RunSteps } from './run-step.js'
 import { StepRunner } from './runner.js'
 import { changesOf, restore, snapshot } from './snapshot.js'
 import type { Journal, StepKey, StepSettings, StoredJournal } from './types.js'
@@ -77,6 +69,8 @@ export class HandlerSteps {
   /** Snapshots, because the schema and the handler can change these. */
   #input: { given: unknown; parsed: unknown } | undefined
   #parts: Parts | undefined
+  /** The greatest order of the stored outcomes that this run replays. */
+  #replayedOrder: number | undefined
   /** Ends `run`. It is unset once the handler has ended or was left behind. */
   #resolve: ((result: unknown) => void) | undefined
 
@@ -108,6 +102,19 @@ export class HandlerSteps {
     }
     const input = parse()
     return isPromise(input) ? input.then(keep) : keep(input)
+  }
+
+  /** Returns the origin of a chunk that the caller emits, or nothing if the stream keeps it from an earlier run. */
+  chunkOrigin(): Origin | undefined {
+    const runner = this.#parts?.runner
+    const step = runner && enclosingStep(runner.journal.job)
+    if (step) return { step: { name: step.name, occurrence: step.occurrence, try: step.try } }
+    this.#replayedOrder ??= Math.max(
+      0,
+      ...this.#stored.steps.map(({ order = 0, superseded }) => (superseded ? 0 : order))
+    )
+    const after = runner?.sequence.receivedOrder ?? 0
+    return after < this.#replayedOrder ? undefined : { after }
   }
 
   /** Notes that the handler has reached something that a suspended job cannot do. */

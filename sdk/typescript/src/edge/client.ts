@@ -1,0 +1,63 @@
+/** The edge client. Its calls share no I/O, so one client can serve all requests of an isolate. */
+
+import type { ConnectOptions } from '../base/connect-options.js'
+import { invalidField, refuseUnknown } from '../base/errors.js'
+import { FetchTransport } from '../http/fetch-transport.js'
+import { HttpConnection } from '../http/http-connection.js'
+import { checkApiKey, checkConnectOptions, checkFetchable, parseUrl } from '../http/options.js'
+import { SenderQueues } from '../tasks/sender-queues.js'
+import { checkTaskName, JOB, QUEUE, sendSettingsOf, type SendSettings } from '../tasks/sending.js'
+import type { InputOf, StandardSchema } from '../wire/schema.js'
+import type { SignalSchemas } from '../wire/step-types.js'
+import { Task, type TaskOptions } from './task.js'
+
+const CLIENT_OPTIONS = ['url', 'apiKey', 'environment', 'requestTimeoutMs', 'onWarning']
+const TASK_OPTIONS = [...new Set(['schema', 'signals', ...JOB, ...QUEUE])]
+
+export interface ClientOptions extends Pick<ConnectOptions, 'environment' | 'requestTimeoutMs'> {
+  /** A running server's `http://` or `https://` URL. */
+  url: string
+  /** Access key. Default: none. */
+  apiKey?: string
+  /** Called when a declared option does not apply, and when a large integer is rounded. Default: `console.warn`. */
+  onWarning?: ConnectOptions['onWarning']
+}
+
+export class Millpond {
+  readonly #connection: HttpConnection
+  readonly #settings = new Map<string, SendSettings>()
+  readonly #queues: SenderQueues
+
+  /** Returns a client without sending a request. It holds no connection, so it needs no closing. */
+  constructor(options: ClientOptions) {
+    refuseUnknown(options ?? {}, CLIENT_OPTIONS)
+    checkFetchable(options?.url)
+    checkConnectOptions(options)
+    checkApiKey(options.apiKey)
+    const { origin, pathname } = parseUrl(options.url)
+    const onWarning = options.onWarning ?? ((message: string) => console.warn(message))
+    const base = pathname.replace(/\/+$/, '')
+    this.#connection = new HttpConnection(new FetchTransport(origin), base, { ...options, onWarning })
+    this.#queues = new SenderQueues(this.#connection, (name) => this.#settings.get(name))
+  }
+
+  /** Declares a task that another process works. It sends no request. */
+  task<Schema extends StandardSchema, Output = unknown, Signals extends SignalSchemas = SignalSchemas>(
+    name: string,
+    options: Omit<TaskOptions, 'schema' | 'signals'> & { schema: Schema; signals?: Signals }
+  ): Task<InputOf<Schema>, Output, Signals>
+  task<Input = void, Output = unknown, Signals extends SignalSchemas = SignalSchemas>(
+    name: string,
+    options?: Omit<TaskOptions, 'signals'> & { schema?: undefined; signals?: Signals }
+  ): Task<Input, Output, Signals>
+  task(name: string, options: TaskOptions = {}, handler?: unknown): unknown {
+    checkTaskName(name)
+    if (typeof options === 'function' || handler !== undefined) {
+      throw invalidField('handler', handler ?? options, 'none, because millpond/edge runs no workers')
+    }
+    refuseUnknown(options, TASK_OPTIONS)
+    const settings = sendSettingsOf(options)
+    this.#settings.set(name, settings)
+    return new Task(this.#connection, this.#queues, name, settings)
+  }
+}

@@ -1,0 +1,30 @@
+/** One job's part of a request and of its response. */
+
+import { checkBoolean, invalidField, refuseUnknown } from '../base/errors.js'
+import { checkRequestTimeout } from '../http/options.js'
+import { toWire } from '../wire/convert.js'
+import type { JobInput, SendOutcome } from '../wire/parts.js'
+import type { RetryOptions } from '../wire/step-types.js'
+import type * as T from '../wire/types.js'
+
+/** Returns a send's job in the names of the HTTP API, and the call's own timeout. */
+export function jobInputOf(data: unknown, options: T.SendOptions & T.RequestTimeout) {
+  const { request_timeout_ms: timeoutMs, ...job } = toWire<JobInput & { request_timeout_ms?: number }>(options)
+  checkRequestTimeout(timeoutMs)
+  if (job.data !== undefined) throw invalidField('options.data', job.data, 'data as the first argument')
+  job.data = data
+  return { job, timeoutMs }
+}
+
+/** Corrects the outcome for a generated ID, which only an earlier try of the same request can have stored. */
+export function ofGeneratedId(outcome: SendOutcome): SendOutcome {
+  return outcome.reason === 'duplicate_id' ? { id: outcome.id, created: true } : outcome
+}
+
+/** Returns what a retry or a resume adds to each job of its request. */
+export function requeueFields(options: RetryOptions): { discardSteps: true } | undefined {
+  refuseUnknown(options, ['discardSteps'])
+  const { discardSteps = false } = options
+  checkBoolean('discardSteps', discardSteps)
+  return discardSteps ? { discardSteps } : undefined
+}

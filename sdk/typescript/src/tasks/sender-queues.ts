@@ -1,0 +1,135 @@
+/** Creates the queues that tasks send to. It never changes one that exists. */
+
+import { warn } from '../base/connect-options.js'
+import { hasCode, MillpondError } from '../base/errors.js'
+import { call } from '../http/api.js'
+import type { Connection } from '../http/connection.js'
+import type * as T from '../wire/types.js'
+import { createQueue } from './older-server.js'
+import type { SendSettings } from './sending.js'
+
+const QUEUES_PER_REQUEST = 1000
+/** The statuses with which an older server or a proxy refuses the route. */
+const NO_ROUTE = [403, 404, 405]
+
+type Mode = 'ensure' | 'apply' | 'renew'
+
+/** Returns the queues that receive copies of jobs with these options. */
+export function linkedQueues({ deadLetter, onComplete, onFailure }: T.JobOptions): string[] {
+  return deadLetter || onComplete || onFailure
+    ? [deadLetter, onComplete, onFailure].filter((name): name is string => !!name)
+    : []
+}
+
+export class SenderQueues {
+  readonly #connection: Connection
+  readonly #settingsOf: (name: string) => SendSettings | undefined
+  /** The queues that are being created, and with `true` those that are assumed to exist. */
+  readonly #known = new Map<string, Promise<void> | true>()
+
+  constructor(connection: Connection, settingsOf: (name: string) => SendSettings | undefined) {
+    this.#connection = connection
+    this.#settingsOf = settingsOf
+  }
+
+  /** Runs `send` once its queues exist, and again if one has been deleted. */
+  async sendTo<Result>(names: readonly string[], send: () => Promise<Result>): Promise<Result> {
+    for (const name of names) {
+      const known = this.#known.get(name) ?? this.#createFirst(name)
+      if (known !== true) await known
+    }
+    try {
+      return await send()
+    } catch (error) {
+      if (!isMissingQueue(error)) throw error
+      await this.ensure(this.withLinked(names))
+      // An error of SQL, which has no status, has aborted the caller's transaction.
+      if (error.status === undefined || error.sentCount) throw error
+      return send()
+    }
+  }
+
+  /** Forgets which queues exist, because the client has moved to another server. */
+  forget(): void {
+    this.#known.clear()
+  }
+
+  protected noteExists(name: string): void {
+    this.#known.set(name, true)
+  }
+
+  #createFirst(name: string): Promise<void> {
+    const exists = () => this.noteExists(name)
+    const creating = this.ensure(this.withLinked([name])).then(exists, (error: unknown) => {
+      // A key that may only send can still use a queue that exists.
+      if (error instanceof MillpondError && error.status === 403) return exists()
+      this.#known.delete(name)
+      throw error
+    })
+    if (!this.#connection.isolatesCalls) this.#known.set(name, creating)
+    return creating
+  }
+
+  protected async ensure(names: readonly string[]): Promise<void> {
+    if (await this.declare('ensure', names)) return
+    for (const name of names) await createQueue(this.#connection, name, this.optionsOf(name))
+  }
+
+  /** Returns false if the server lacks the route. That is not remembered, because a proxy's 404 can pass. */
+  protected async declare(
+    mode: Mode,
+    names: readonly string[],
+    workerId?: string,
+    signal?: AbortSignal
+  ): Promise<boolean> {
+    const connection = this.#connection
+    for (let start = 0; start < names.length; start += QUEUES_PER_REQUEST) {
+      const page = names.slice(start, start + QUEUES_PER_REQUEST)
+      const queues = page.map((queue) => ({
+        queue,
+        options: { ...this.optionsOf(queue), priority: this.#settingsOf(queue)?.job.priority }
+      }))
+      const request = { body: { workerId, mode, queues }, idempotent: true, untraced: true, signal }
+      let declared: { results: { queue: string; warnings: string[] }[] }
+      try {
+        declared = await call(connection, 'POST', '/jobs:declare', request)
+      } catch (error) {
+        const isRefused = error instanceof MillpondError && NO_ROUTE.includes(error.status ?? 0)
+        if (isRefused && !hasCode(error, 'credential_scope')) return false
+        throw namingQueue(error, page)
+      }
+      for (const { queue, warnings } of declared.results) {
+        for (const text of warnings)
+          warn(await connection.route(), `task ${queue}: ${text}`, { type: 'declaration', queue })
+      }
+    }
+    return true
+  }
+
+  protected optionsOf(name: string): T.JobQueueOptions {
+    return this.#settingsOf(name)?.queue ?? {}
+  }
+
+  /** Returns the queues, each after those that it links to. */
+  protected withLinked(names: readonly string[], seen = new Set<string>()): string[] {
+    return names.flatMap((name) => {
+      if (seen.has(name)) return []
+      seen.add(name)
+      return [...this.withLinked(linkedQueues(this.optionsOf(name)), seen), name]
+    })
+  }
+}
+
+/** Adds the names of the queues to an error of the server, in place of a position in the request. */
+function namingQueue(error: unknown, names: readonly string[]): unknown {
+  if (!(error instanceof MillpondError) || error.status === undefined) return error
+  const [prefix = '', index] = /^queues\[(\d+)\]\.(?:options\.)?/.exec(error.field ?? '') ?? []
+  const name = names[Number(index)] ?? names.join(', ')
+  const message = `cannot declare the job queue ${name}: ${error.message.replace(prefix, '')}`
+  return new MillpondError(error.code, message, { ...error, field: error.field?.slice(prefix.length) })
+}
+
+function isMissingQueue(error: unknown): error is MillpondError {
+  if (!(error instanceof MillpondError)) return false
+  return error.code === 'queue_not_found' || /\b(deadLetter|onComplete|onFailure)$/.test(error.field ?? '')
+}

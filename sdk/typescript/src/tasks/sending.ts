@@ -1,0 +1,103 @@
+/** The part of a task's declaration that its senders need. */
+
+import { checkObject, invalidField, isObject } from '../base/errors.js'
+import { toWire } from '../wire/convert.js'
+import type { StandardSchema } from '../wire/schema.js'
+import { checkName, checkSchema } from '../wire/signals.js'
+import type { SignalSchemas } from '../wire/step-types.js'
+import type * as T from '../wire/types.js'
+
+const NAME = /^(?!\.\.?$)[\w.~-]{1,255}$/
+const DAY_MS = 86_400_000
+
+/** These have no defaults here, because servers before 0.5.0 refuse their fields. */
+const FAILURE = ['onFailure', 'onFailureTask'] as const
+type FailureOption = (typeof FAILURE)[number]
+
+const JOB_DEFAULTS: Required<Omit<T.JobOptions, FailureOption>> = {
+  retryLimit: 3,
+  retryDelayMs: 1000,
+  retryBackoff: true,
+  retryDelayMaxMs: 3_600_000,
+  retryFactorPermille: null,
+  heartbeatMs: 30_000,
+  expireInMs: 900_000,
+  retentionMs: 14 * DAY_MS,
+  deleteAfterMs: 7 * DAY_MS,
+  deadLetter: null,
+  onComplete: null,
+  rerunLost: false
+}
+
+/** What a task's queue has for an option that the task does not declare. */
+export const QUEUE_DEFAULTS: Required<Omit<T.JobQueueChanges, 'annotations' | 'fair' | 'tierWeights' | FailureOption>> =
+  {
+    ...JOB_DEFAULTS,
+    rateLimit: null,
+    groupRateLimit: null,
+    concurrencyMax: null,
+    warningSize: 10_000
+  }
+
+export const JOB = [...Object.keys(JOB_DEFAULTS), ...FAILURE, 'priority']
+export const QUEUE = [...Object.keys(QUEUE_DEFAULTS), ...FAILURE, 'policy', 'fair', 'tierWeights']
+
+/** A task that needs no input can be called without one. */
+export type Arguments<Input, Options> = undefined extends Input
+  ? [input?: Input, options?: Options]
+  : [input: Input, options?: Options]
+
+export interface SendSettings {
+  schema: StandardSchema | undefined
+  signals: SignalSchemas | undefined
+  job: T.SendOptions
+  queue: T.JobQueueOptions
+}
+
+export function checkTaskName(name: string): void {
+  if (typeof name !== 'string' || !NAME.test(name)) {
+    throw invalidField('name', name, '1 to 255 letters, digits and _.~-')
+  }
+}
+
+export function sendSettingsOf(options: {
+  schema?: StandardSchema
+  signals?: SignalSchemas
+  onFailure?: unknown
+}): SendSettings {
+  const { schema, signals, ...rest } = options
+  if (schema !== undefined) checkSchema('schema', schema)
+  if (signals !== undefined) checkObject('signals', signals)
+  for (const [name, each] of Object.entries(signals ?? {})) {
+    checkName(name)
+    checkSchema(`signals.${name}`, each)
+  }
+  rest.onFailure = failureQueueOf(rest.onFailure)
+  toWire(rest)
+  return { schema, signals, job: pick(rest, JOB), queue: pick(rest, QUEUE) }
+}
+
+export function pick(options: object, names: string[]): object {
+  return Object.fromEntries(
+    Object.entries(options).filter(([name, value]) => value !== undefined && names.includes(name))
+  )
+}
+
+/** Returns the options of one job, with those of its task for the rest. */
+export function withDeclared<Options extends T.SendOptions>(
+  declared: T.SendOptions,
+  given: Options | undefined
+): Options | T.SendOptions {
+  if (given === undefined) return declared
+  if (!isObject(given)) throw invalidField('options', given, 'an object')
+  if (isObject(given.onFailure)) throw invalidField('onFailure', given.onFailure, 'the name of a task or queue')
+  const options: Record<string, unknown> = { ...declared }
+  for (const [name, value] of Object.entries(given)) if (value !== undefined) options[name] = value
+  return options
+}
+
+function failureQueueOf(given: unknown): string | null | undefined {
+  if (given === undefined || given === null || typeof given === 'string') return given
+  if (isObject(given) && typeof given.name === 'string') return given.name
+  throw invalidField('onFailure', given, 'a task or its name')
+}

@@ -1,0 +1,40 @@
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+
+import { Millpond } from '../../dist/index.js'
+import { blocks } from '../support/page.mjs'
+import { repository, startServer } from '../support/server.mjs'
+import { bundle, startWorkerd } from './runtimes.mjs'
+import { messagesOf, runScenarios } from './scenarios.mjs'
+
+test("the edge client is under 50 KB without Node's modules", async (t) => {
+  const code = await bundle('edge', '', "export * from 'millpond/edge'")
+  t.diagnostic(`${Buffer.byteLength(code)} bytes`)
+  assert.ok(Buffer.byteLength(code) < 50_000)
+  assert.doesNotMatch(code, /\bBuffer\b|\bsetImmediate\b|\bprocess\.env\b/)
+})
+
+for (const client of ['edge', 'main']) {
+  test(`the ${client} client on workerd`, (t) => runScenarios(t, client, startWorkerd))
+}
+
+test('the main client refuses an attached server on workerd', async (t) => {
+  const source = `import { Millpond } from 'millpond/edge'
+    export default { fetch: () => Millpond.connect({ dataDir: 'data' }).catch((error) => new Response(error.message)) }`
+  const url = await startWorkerd(t, await bundle('main', '', source), 'main')
+  assert.match(await (await fetch(url)).text(), /^url must be/)
+})
+
+test("the guide's Worker sends and follows a job", async (t) => {
+  const server = await startServer()
+  const backend = new Millpond({ url: server.url })
+  t.after(() => backend.close().then(() => server.stop()))
+  backend.task('summarize', ({ text }) => text.slice(0, 5))
+  await backend.work()
+  const [source] = blocks(readFileSync(join(repository, 'docs/guides/send-from-the-edge.md'), 'utf8'), 'ts')
+  const url = await startWorkerd(t, await bundle('edge', '', source), 'edge', { MILLPOND_URL: server.url })
+  const { id } = await (await fetch(url, { method: 'POST', body: 'Hello, world' })).json()
+  assert.equal(messagesOf(await (await fetch(`${url}/?job=${id}`)).text()).at(-1).output, 'Hello')
+})
