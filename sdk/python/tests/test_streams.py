@@ -135,6 +135,13 @@ def test_every_way_to_run_a_task_records_its_chunks(mode, request):
         if tries:
             raise OSError
 
+    failures = [OSError()]
+
+    def succeed_silently():
+        if failures:
+            current_job().emit("withdrawn")
+            raise failures.pop()
+
     with Millpond(data_dir="data", inline=mode == "inline") as app:
 
         @app.task(name="child")
@@ -151,6 +158,7 @@ def test_every_way_to_run_a_task_records_its_chunks(mode, request):
             job.using(retries=1, retry_delay=0).step("write", write)
             job.emit(None)
             job.call("child", child.prepare())
+            job.using(retries=1, retry_delay=0).step("silent", succeed_silently)
             job.emit("end")
             return date.min
 

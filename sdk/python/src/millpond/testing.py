@@ -3,6 +3,7 @@
 import asyncio
 import contextvars
 import itertools
+import threading
 from collections.abc import Mapping
 from typing import Any, Protocol, Self
 
@@ -225,15 +226,23 @@ class _Reports:
         self._fields: Wire = {}
         self._chunks = ChunkBuffer()
         self._numbers = itertools.count(1)
+        self._lock = threading.Lock()
 
     def add(self, kind: str, value: Any) -> None:
+        # Parallel steps must not send their reports out of order.
+        with self._lock:
+            self._add(kind, value)
+
+    def _add(self, kind: str, value: Any) -> None:
         if kind == "progress":
             self._fields["progress"] = value
         elif kind == "log":
             self._fields.setdefault("logs", []).append(value)
         elif kind == "chunk":
             self._chunks.add(value)
-        elif kind == "committing":
+        elif kind == "flush":
+            run(self.store())
+        else:
             self.may_commit = True
             # The server refuses them after the commit.
             run(self.store())

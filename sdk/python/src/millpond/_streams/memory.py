@@ -20,6 +20,13 @@ class MemoryStream:
         self._tries = {_key(step): step.get("tries", 1) for step in replayed if step["kind"] == "run"}
         self._discard(last_order)
 
+    def end_run(self, steps: Iterable[Wire]) -> None:
+        """Discards the earlier tries of each step, in case its latest has emitted nothing."""
+        for step in steps:
+            if step["kind"] == "run":
+                self._tries[_key(step)] = max(step.get("tries", 1), self._tries.get(_key(step), 1))
+        self._discard(float("inf"))
+
     def report(self, kind: str, value: Any) -> None:
         if kind != "chunk":
             return

@@ -145,6 +145,7 @@ def _run_attempts(registry: Registry, job: Wire, count: int) -> Operation[None]:
             raise execution.error
         verb, fields, _ = execution.settlement
         steps = registry.client.inline_steps.get(job["id"])
+        stream.end_run(steps.entries if steps else [])
         if steps and verb == "release":
             yield from advance_children(registry.client, job, steps)
         if steps and "wait_for" in fields and not steps.resumes_at_once(fields["wait_for"]):

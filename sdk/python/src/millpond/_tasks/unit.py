@@ -103,6 +103,7 @@ class TestJob:
             execution = Execution(self._registry, deepcopy(job), stream.report, stub)
             execution.context._isolate(steps, {name: _as_function(each) for name, each in self._stubs.items()})
             yield RunHere(execution)
+            stream.end_run(steps.entries)
             verb, fields, hold_queue = execution.settlement
             if execution.error is not None or verb == "complete":
                 return execution
