@@ -2,12 +2,15 @@ export type { ConnectOptions, DatabaseConfig } from './base/connect-options.js'
 export { MillpondError, TerminalError, type Effect } from './base/errors.js'
 export { newJobId } from './base/ids.js'
 export { Millpond, type ClientOptions } from './client.js'
+export type * from './follow/types.js'
 export type { RecordedSend } from './http/recording.js'
 export type { CallOutcome, CallResults, Calls } from './queues/calls/types.js'
 export type {
+  BatchEmitter,
   BatchHandler,
   BatchHandlerContext,
   BatchWorkContext,
+  Emitter,
   Handler,
   HandlerContext,
   JobContext,

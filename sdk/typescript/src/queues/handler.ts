@@ -7,6 +7,7 @@ import type { Steps, Waits } from '../wire/step-types.js'
 import type { ActiveJob, JobFailure } from '../wire/types.js'
 import { announcer } from '../worker/announcer.js'
 import { type Attempt, type WorkerKind } from '../worker/attempt.js'
+import { chunkJson } from '../worker/chunks.js'
 import { completeWithHandler, type CompleteOptions } from '../worker/completion.js'
 import type { Lease } from '../worker/lease.js'
 import { NATIVE_KIND, rejection } from '../worker/native-kind.js'
@@ -57,6 +58,17 @@ export interface WorkContext<Output = unknown> extends JobContext {
   complete<Given extends Output = Output>(this: void, options: CompleteOptions<Given>): Promise<Given>
 }
 
+/** The part of a handler's context that streams to the job's viewers. */
+export interface Emitter {
+  /** Appends a JSON value of up to 64 KiB to the job's stream, without waiting. Any other value throws `invalid_field`. */
+  readonly emit: (value: unknown) => void
+}
+
+export interface BatchEmitter {
+  /** Appends to the stream of one job of the batch, as in {@link Emitter}. */
+  readonly emit: (job: { id: string }, value: unknown) => void
+}
+
 export interface BatchHandlerContext extends HandlerContext {
   /**
    * Returns the signal of one job of the batch. It aborts with `signal`, and earlier if that job times out or loses
@@ -80,7 +92,7 @@ export interface BatchWorkContext extends BatchHandlerContext {
 /**
  * Returning completes the job with that output; throwing fails the attempt and stores the error. Give `JobContext`
  * as `Context` to use `progress`, `log` and `parentOutputs`, or `WorkContext` to use `complete` and `batch` too.
- * `WorkContext & Steps & Waits & Calls` adds steps, sleeps, signals and calls.
+ * `WorkContext & Steps & Waits & Calls & Emitter` adds steps, sleeps, signals, calls and `emit`.
  */
 export type Handler<Data, Output, Context = HandlerContext> = (
   job: ActiveJob<Data>,
@@ -99,7 +111,11 @@ export type BatchHandler<Data, Output, Context = HandlerContext> = (
 /** @internal `completion` returns the settlement for the handler's result. */
 export function jobKind<Data>(
   session: Session,
-  handler: (job: ActiveJob<Data>, context: WorkContext & Steps & Waits & Calls, steps: HandlerSteps) => unknown,
+  handler: (
+    job: ActiveJob<Data>,
+    context: WorkContext & Steps & Waits & Calls & Emitter,
+    steps: HandlerSteps
+  ) => unknown,
   completion = (output: unknown): Settlement => ({ verb: 'complete', output })
 ): WorkerKind<ActiveJob> {
   const { connection, middleware } = session
@@ -110,7 +126,7 @@ export function jobKind<Data>(
     const steps = new HandlerSteps(openJournal, job.stepCount || job.hasInput ? await openJournal().load() : undefined)
     const { step, sleepFor, sleepUntil, receiveSignal, call, callAll, race, sleep, waitForSignal } = steps.calls
     // A spread is slower.
-    const context = withSignal<WorkContext & Steps & Waits & Calls>(attempt, {
+    const context = withSignal<WorkContext & Steps & Waits & Calls & Emitter>(attempt, {
       step,
       sleepFor,
       sleepUntil,
@@ -122,6 +138,11 @@ export function jobKind<Data>(
       waitForSignal,
       progress: (value) => lease.reporter?.progress(value),
       log: (line) => lease.reporter?.log(line),
+      emit: (value) => {
+        const json = chunkJson(value)
+        const origin = steps.chunkOrigin()
+        if (origin) lease.reporter?.emit(json, origin)
+      },
       parentOutputs: () => lease.persist(() => readParentOutputs(connection, job)),
       batch: batchOfAttempt(session, lease),
       failure: failureOf(job),
@@ -146,7 +167,7 @@ export function jobKind<Data>(
 /** @internal */
 export function batchKind<Data>(
   session: Session,
-  handler: BatchHandler<Data, unknown, BatchWorkContext>
+  handler: BatchHandler<Data, unknown, BatchWorkContext & BatchEmitter>
 ): WorkerKind<ActiveJob> {
   checkFunction('handler', handler)
   const { middleware } = session
@@ -176,7 +197,7 @@ function subjectOf(attempt: Attempt<ActiveJob>, leases: Lease<ActiveJob>[]): Run
   return withSignal<RunningAttempt>(attempt, { job: jobs[0] as ActiveJob, jobs })
 }
 
-function batchContextOf(session: Session, attempt: Attempt<ActiveJob>): BatchWorkContext {
+function batchContextOf(session: Session, attempt: Attempt<ActiveJob>): BatchWorkContext & BatchEmitter {
   let batches: Map<Lease, JobBatch | undefined> | undefined
   let leases: Map<string, Lease<ActiveJob>> | undefined
   const leaseOf = (job: { id: string }) => {
@@ -184,10 +205,11 @@ function batchContextOf(session: Session, attempt: Attempt<ActiveJob>): BatchWor
     if (!lease) throw invalidField('job', job?.id ?? job, 'a job of this batch')
     return lease
   }
-  return withSignal<BatchWorkContext>(attempt, {
+  return withSignal<BatchWorkContext & BatchEmitter>(attempt, {
     signalOf: (job) => attempt.signal(leaseOf(job)),
     progress: (job, value) => leaseOf(job).reporter?.progress(value),
     log: (job, line) => leaseOf(job).reporter?.log(line),
+    emit: (job, value) => leaseOf(job).reporter?.emit(chunkJson(value), {}),
     parentOutputs: async (job) => leaseOf(job).persist(() => readParentOutputs(session.connection, leaseOf(job).job)),
     batchOf: (job) => {
       // One handle per attempt, because it numbers the equal jobs that it adds.

@@ -1,14 +1,14 @@
 /** The second argument of a task's handler. */
 
 import type { Calls } from '../queues/calls/types.js'
-import type { WorkContext } from '../queues/handler.js'
+import type { Emitter, WorkContext } from '../queues/handler.js'
 import type { JobQueue } from '../queues/job-queue.js'
 import type { SignalSchemas, Steps, Waits } from '../wire/step-types.js'
 import type { ActiveJob } from '../wire/types.js'
 
 /** The running job, with the calls that act on it. `data` is the stored JSON, before any schema. */
 export interface TaskJob<Signals extends SignalSchemas = SignalSchemas>
-  extends Omit<ActiveJob, 'progress'>, Omit<WorkContext, 'parentOutputs'>, Steps, Waits<Signals>, Calls {
+  extends Omit<ActiveJob, 'progress'>, Omit<WorkContext, 'parentOutputs'>, Steps, Waits<Signals>, Calls, Emitter {
   /**
    * Reads the outputs of the job's completed parents by `ref`, as in {@link WorkContext}. With a task, it returns only
    * those of that task's jobs, with their type.

@@ -54,6 +54,7 @@ export interface components {
             blocked: boolean;
             blocking: boolean;
             caller?: components["schemas"]["JobCaller"];
+            chunk_count?: number;
             create_time: string;
             data: unknown;
             dead_letter?: string;
@@ -182,6 +183,16 @@ export interface components {
                 output?: unknown;
                 output_error?: string | null;
                 report?: {
+                    chunks?: {
+                        after?: number | null;
+                        data?: unknown;
+                        dropped?: number | null;
+                        step?: {
+                            name: string;
+                            occurrence?: number | null;
+                            try?: number | null;
+                        } | null;
+                    }[] | null;
                     dropped_count?: number | null;
                     logs?: string[] | null;
                     number?: number | null;
@@ -213,6 +224,16 @@ export interface components {
                 lease_generation?: string | number | null;
                 output?: unknown;
                 report?: {
+                    chunks?: {
+                        after?: number | null;
+                        data?: unknown;
+                        dropped?: number | null;
+                        step?: {
+                            name: string;
+                            occurrence?: number | null;
+                            try?: number | null;
+                        } | null;
+                    }[] | null;
                     dropped_count?: number | null;
                     logs?: string[] | null;
                     number?: number | null;
@@ -230,6 +251,16 @@ export interface components {
                 output?: unknown;
                 output_error?: string | null;
                 report?: {
+                    chunks?: {
+                        after?: number | null;
+                        data?: unknown;
+                        dropped?: number | null;
+                        step?: {
+                            name: string;
+                            occurrence?: number | null;
+                            try?: number | null;
+                        } | null;
+                    }[] | null;
                     dropped_count?: number | null;
                     logs?: string[] | null;
                     number?: number | null;

@@ -89,20 +89,26 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
     return this.#renewal !== undefined
   }
 
-  /** The buffer of progress and logs, created on first use. It is undefined once it has been flushed. */
+  /** The buffer of progress, logs and chunks, created on first use. It is undefined once it has been flushed. */
   get reporter(): Reporter | undefined {
-    return this.#acceptsReports ? (this.#reporter ??= new Reporter(this.#owner, this.job, this.#fetchedAt)) : undefined
+    if (!this.#acceptsReports) return undefined
+    return (this.#reporter ??= new Reporter(this.#owner, this.job, this.#fetchedAt, () => this.#waitForServer()))
   }
 
   /** Sends the last report, if there is one. A settlement does that itself, unless the lease is lost. */
   flushReports(): Promise<unknown> | undefined {
     this.#acceptsReports = false
-    return (this.#flushed ??= this.#reporter?.flush(() => this.#waitForServer()))
+    return (this.#flushed ??= this.#reporter?.flush())
   }
 
   /** Sends the reports so far, and accepts further ones. */
   sendReports(): Promise<void> | undefined {
     return this.#reporter?.sendNow()
+  }
+
+  /** Sends the chunks so far. It returns no promise if there are none. */
+  sendChunks(): Promise<void> | undefined {
+    return this.#reporter?.sendChunks()
   }
 
   /** Shortens the wait for the last report, because a stop's timeout has passed. */
@@ -242,7 +248,7 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
       if (typeof output === 'number' && !Number.isFinite(output))
         throw new TypeError(`the output ${output} is not JSON`)
       const send = (report?: Report) => this.requests.settle(verb, settlement, report)
-      const carrying = this.#flushed ? undefined : this.#reporter?.flushWith(send, () => this.#waitForServer())
+      const carrying = this.#flushed ? undefined : this.#reporter?.flushWith(send)
       this.#flushed ??= carrying
       const carried = carrying && (await carrying)
       return (carried ?? (await send())) ? settlement : undefined

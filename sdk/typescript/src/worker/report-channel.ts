@@ -24,16 +24,17 @@ export class ReportChannel {
   }
 
   /** Waits for a turn, and then tries once to send what `takeBody` returns, if anything. */
-  async send(queue: string, takeBody: () => object | undefined): Promise<void> {
+  async send(queue: string, takeBody: () => object | undefined): Promise<{ stream_full?: boolean } | undefined> {
     if (this.#free > 0) this.#free -= 1
     else await new Promise<void>((resolve) => this.#waiting.push(resolve))
     try {
       const body = takeBody()
-      if (!body) return
+      if (!body) return undefined
       const path = `${jobQueuePath(queue)}:report`
       const request = { body, deadline: now() + TRY_TIMEOUT_MS, retry: false, untraced: true }
-      await this.#connection.request('POST', path, request)
+      const response = await this.#connection.request<object>('POST', path, request)
       if (this.hasBacklog) this.advancedAt = now()
+      return response
     } finally {
       const next = this.#waiting.shift()
       if (next) next()

@@ -1,5 +1,5 @@
 /**
- * Buffers the progress and log lines of one attempt, and sends them in numbered reports, one at a time. The last one goes
+ * Buffers the progress, log lines and chunks of one attempt, and sends them in numbered reports, in turn. The last one goes
  * with the settlement. A report that cannot be stored is given up, so that it never costs the job its attempt. Reports go
  * on after the lease is lost, because the server stores those of a handler that another client has aborted, until the job
  * starts again.
@@ -10,10 +10,13 @@ import { invalidField, isQueueGone, messageOf, MillpondError } from '../base/err
 import { wellFormedJson } from '../base/well-formed.js'
 import { reachesServer } from '../http/connection.js'
 import { isOutage, isProxyPage, persist, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
+import { isUnknownField } from '../http/server.js'
+import { ChunkBuffer, type Chunk, type Origin } from './chunks.js'
 import type { Owner } from './owner.js'
 import type { LeasedJob } from './settlement.js'
 
 const INTERVAL_MS = 500
+const CHUNK_INTERVAL_MS = 50
 /**
  * How long a settlement waits for the last report, before and after a heartbeat has shown that the server is up. Unless
  * the heartbeat is delayed too, they fit into the grace that a lease has after its timeout.
@@ -22,6 +25,8 @@ const FLUSH_MS = 3000
 const LAST_TRY_MS = 1000
 /** The most such waits for one report, while a backlog of reports is being stored. */
 const WAITS_MAX = 8
+/** How often a report may fail while heartbeats pass, as on a full disk, if the handler waits for its chunks. */
+const LONE_FAILURES_MAX = 8
 /** The server's limits. It would drop whatever a larger buffer held. */
 const PROGRESS_BYTES_MAX = 4096
 const LINE_BYTES_MAX = 4096
@@ -35,11 +40,14 @@ export interface Report {
   progress: unknown
   logs: string[] | undefined
   dropped_count: number | undefined
+  chunks: Chunk[] | undefined
 }
 
 export class Reporter {
   readonly #owner: Owner
   readonly #job: LeasedJob
+  /** Lasts as long as an outage. */
+  readonly #heartbeat: () => Promise<unknown>
   /** The earliest time at which the lease's grace can begin. */
   readonly #expiresAt: number
   /** `reserved`: the buffer is kept for the settlement. */
@@ -51,18 +59,21 @@ export class Reporter {
   #lines: string[] = []
   #bytes = 0
   #droppedCount = 0
+  #chunks: ChunkBuffer | undefined
   #number = 0
   /** The report that has left the buffer, until it is stored or given up. */
   #current: Report | undefined
   #sending: Promise<void> | undefined
   #endPause: (() => void) | undefined
+  #endsPauseOnChunk = false
   /** Why the current report is being repeated. */
   #outage: MillpondError | undefined
   #endFlush: (() => void) | undefined
   #isOutOfTime = false
-  #warned = false
+  #warned: Set<string> | undefined
 
-  constructor(owner: Owner, job: LeasedJob, fetchedAt: number) {
+  constructor(owner: Owner, job: LeasedJob, fetchedAt: number, heartbeat: () => Promise<unknown>) {
+    this.#heartbeat = () => heartbeat().catch(() => {})
     this.#owner = owner
     this.#job = job
     this.#expiresAt = fetchedAt + job.expireInMs
@@ -92,8 +103,25 @@ export class Reporter {
     this.#sending ??= this.#run()
   }
 
+  emit(json: string, origin: Origin): void {
+    if (this.#state === 'closed') return
+    this.#chunks ??= new ChunkBuffer()
+    if (!this.#chunks.add(json, origin)) this.#warn(new Error("the worker's buffer is full"), 'chunks')
+    if (this.#endsPauseOnChunk) this.#endPause?.()
+    this.#sending ??= this.#run()
+  }
+
+  /** Sends the chunks so far, through an outage. It never rejects, and returns no promise if there are none. */
+  sendChunks(): Promise<void> | undefined {
+    const drained = this.#chunks?.drained()
+    if (drained && !this.#outage) this.#endPause?.()
+    return drained
+  }
+
   /** Sends the buffer without waiting for the interval, and stays open. It never rejects. */
   async sendNow(): Promise<void> {
+    const drained = this.sendChunks()
+    if (drained) await until(this.#expiresAt, drained)
     if (!this.#sending) return
     this.#waiters += 1
     this.#endPause?.()
@@ -101,12 +129,12 @@ export class Reporter {
     this.#waiters -= 1
   }
 
-  /** Sends the rest of the buffer and closes. `heartbeat` lasts as long as an outage. It never rejects. */
-  async flush(heartbeat: () => Promise<unknown>): Promise<void> {
+  /** Sends the rest of the buffer and closes. It never rejects. */
+  async flush(): Promise<void> {
     if (this.#hasUnsent()) {
       this.#state = 'open'
       this.#sending ??= this.#run()
-      await this.#finishSending(heartbeat)
+      await this.#finishSending()
     }
     this.close()
   }
@@ -115,16 +143,15 @@ export class Reporter {
    * Like `flush`, but first tries to send the last report with `settle`. Returns that call's result, or undefined if
    * the job has yet to be settled. A report keeps its number, so the server ignores the repeat after a lost response.
    */
-  async flushWith<T>(
-    settle: (report: Report) => Promise<T>,
-    heartbeat: () => Promise<unknown>
-  ): Promise<T | undefined> {
+  async flushWith<T>(settle: (report: Report) => Promise<T>): Promise<T | undefined> {
     const { server } = this.#owner.session.connection
+    if (this.#chunks?.fitsSettlement === false) await this.#finishSending()
+    this.#chunks?.retryGap()
     const bytes = (this.#current?.logs ?? []).reduce((sum, line) => sum + Buffer.byteLength(line), this.#bytes)
     if (this.#hasUnsent() && bytes <= CARRIED_LOG_BYTES_MAX && server.supports('report')) {
       this.#state = 'reserved'
       // The server would ignore a report that the last one had overtaken.
-      if (this.#current && this.#hasBuffered()) await this.#finishSending(heartbeat)
+      if (this.#current && this.#hasBuffered()) await this.#finishSending()
       try {
         const result = this.#hasUnsent() ? await settle((this.#current ??= this.#takeBuffer())) : undefined
         this.close()
@@ -133,7 +160,7 @@ export class Reporter {
         server.noteRefusal('report', error)
       }
     }
-    await this.flush(heartbeat)
+    await this.flush()
     return undefined
   }
 
@@ -147,6 +174,7 @@ export class Reporter {
 
   close(): void {
     this.#state = 'closed'
+    this.#chunks?.close()
     this.#endPause?.()
   }
 
@@ -155,35 +183,38 @@ export class Reporter {
   }
 
   #hasBuffered(): boolean {
-    return this.#progress !== undefined || this.#lines.length > 0
+    return this.#progress !== undefined || this.#lines.length > 0 || this.#chunks?.hasUntaken === true
   }
 
   /** Waits until `#run` has ended, and gives up the current report if that takes too long. */
-  async #finishSending(heartbeat: () => Promise<unknown>): Promise<void> {
+  async #finishSending(): Promise<void> {
     const releaseSlot = this.#owner.loop?.keepSlot()
     this.#waiters += 1
     this.#endPause?.()
     const ended = Promise.race([this.#sending, new Promise<void>((resolve) => (this.#endFlush = resolve))])
-    if (!this.#isOutOfTime) await this.#waitFor(ended, heartbeat)
+    if (!this.#isOutOfTime) await this.#waitFor(ended)
     this.#waiters -= 1
     releaseSlot?.()
     if (!this.#sending) return
     this.#warn(this.#outage ?? new Error('the server did not respond in time'))
     this.#progress ??= JSON.stringify(this.#current?.progress)
+    this.#chunks?.dropBacklog()
     this.#current = undefined
   }
 
   /** Waits for `ended` for a limited time, which an outage or a backlog of reports extends. */
-  async #waitFor(ended: Promise<void>, heartbeat: () => Promise<unknown>): Promise<void> {
+  async #waitFor(ended: Promise<void>): Promise<void> {
     for (let waits = 0; waits < WAITS_MAX; waits++) {
       const begunAt = now()
+      const number = this.#number
       if (await until(begunAt + FLUSH_MS, ended)) return
       // While a heartbeat cannot be stored, neither could the settlement, so waiting does not delay it.
       const checkedAt = now()
-      await Promise.race([ended, heartbeat().catch(() => {})])
+      await Promise.race([ended, this.#heartbeat()])
       // A server that is recovering is slow.
       if (await until(now() + LAST_TRY_MS + Math.min(now() - checkedAt, TRY_TIMEOUT_MS), ended)) return
-      if (this.#owner.session.reports.advancedAt < begunAt || now() + FLUSH_MS >= this.#expiresAt) return
+      const hasAdvanced = this.#owner.session.reports.advancedAt >= begunAt || (this.#chunks && this.#number > number)
+      if (!hasAdvanced || now() + FLUSH_MS >= this.#expiresAt) return
     }
   }
 
@@ -191,16 +222,20 @@ export class Reporter {
     await endOfTick()
     while (this.#state === 'open' && this.#hasUnsent()) {
       await this.#sendNext()
-      if (this.#waiters === 0) await this.#pause()
+      if (this.#waiters === 0 && this.#chunks?.isUrgent === false) await this.#pause(CHUNK_INTERVAL_MS)
+      if (this.#waiters > 0 || this.#chunks?.hasUntaken) continue
+      this.#endsPauseOnChunk = true
+      await this.#pause()
+      this.#endsPauseOnChunk = false
     }
     this.#sending = undefined
   }
 
   /** Waits for the interval. It uses no `AbortSignal`, which costs more than a short job. */
-  async #pause(): Promise<void> {
+  async #pause(intervalMs = INTERVAL_MS): Promise<void> {
     if (this.#state === 'closed') return
     let timer: NodeJS.Timeout | undefined
-    await new Promise<void>((resolve) => (timer = setTimer(now() + INTERVAL_MS, (this.#endPause = resolve))))
+    await new Promise<void>((resolve) => (timer = setTimer(now() + intervalMs, (this.#endPause = resolve))))
     clearTimeout(timer)
   }
 
@@ -209,7 +244,8 @@ export class Reporter {
       number: ++this.#number,
       progress: this.#progress && (JSON.parse(this.#progress) as unknown),
       logs: this.#lines.length > 0 ? this.#lines : undefined,
-      dropped_count: this.#droppedCount || undefined
+      dropped_count: this.#droppedCount || undefined,
+      chunks: this.#chunks?.take()
     }
     this.#progress = undefined
     this.#lines = []
@@ -218,11 +254,13 @@ export class Reporter {
     return report
   }
 
-  /** Returns a report that was not stored to the buffer, so that the settlement carries both. */
+  /** Returns a report that was not stored to the buffer, so that the next one has both. */
   #putBack({ progress, logs = [], dropped_count = 0 }: Report): void {
     this.#progress ??= JSON.stringify(progress)
+    this.#chunks?.putBack()
     this.#lines.unshift(...logs)
     this.#droppedCount += dropped_count + this.#lines.splice(0, this.#lines.length - LOG_LINES_MAX).length
+    this.#bytes = this.#lines.reduce((sum, line) => sum + Buffer.byteLength(line), 0)
   }
 
   /** Sends one report, and repeats it through an outage. */
@@ -248,10 +286,28 @@ export class Reporter {
         if (!report || mayBeStored || !delaysSettlement) throw error
         this.#putBack(report)
       })
+    const othersPass = () => reachesServer(session.connection)
+    let loneFailures = 0
+    const pause = async () => {
+      if (this.#chunks?.isAwaited) {
+        await this.#heartbeat()
+        loneFailures += 1
+      }
+      if (this.#outage && loneFailures === LONE_FAILURES_MAX) throw this.#outage
+      await this.#pause()
+    }
     try {
-      await persist(send, { othersPass: () => reachesServer(session.connection), pause: () => this.#pause() })
+      const response = await persist(send, { othersPass, pause })
+      if (response?.stream_full && report?.chunks) this.#endStream('its stream is full')
+      if (response && this.#current === report) this.#chunks?.confirm()
     } catch (error) {
       if (isQueueGone(error)) return this.close()
+      if (report && this.#current === report && isUnknownField(error, 'chunks')) {
+        this.#putBack(report)
+        this.#current = undefined
+        return this.#endStream('the server has no streams; upgrade it')
+      }
+      if (this.#current === report) this.#chunks?.dropTaken()
       this.#droppedCount += (report?.dropped_count ?? 0) + (report?.logs?.length ?? 0)
       this.#warn(error)
     }
@@ -260,11 +316,17 @@ export class Reporter {
     this.#outage = undefined
   }
 
+  #endStream(reason: string): void {
+    this.#chunks?.close()
+    this.#warn(new Error(reason), 'chunks')
+  }
+
   /** Warns once per attempt, because a handler may report in a loop. */
-  #warn(cause: unknown): void {
-    if (this.#warned || this.#state === 'closed') return
-    this.#warned = true
-    const message = `dropped progress or logs of job ${this.#job.id}: ${messageOf(cause)}`
+  #warn(cause: unknown, subject = this.#current?.chunks ? 'a report with chunks' : 'progress or logs'): void {
+    if (this.#warned?.has(subject) || this.#state === 'closed') return
+    this.#warned ??= new Set()
+    this.#warned.add(subject)
+    const message = `dropped ${subject} of job ${this.#job.id}: ${messageOf(cause)}`
     this.#owner.report(new MillpondError('report_dropped', message, { value: this.#job.id, cause }))
   }
 }

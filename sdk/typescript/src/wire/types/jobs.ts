@@ -80,6 +80,8 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   stepScope?: string
   /** Set while a sleep, a wait for a signal or a call suspends the job. */
   waitingFor?: JobWait
+  /** Set once the job has emitted chunks. */
+  chunkCount?: number
   /** The last progress that any attempt reported. */
   progress?: unknown
   /** The newest 1,000 lines or 64 KiB, oldest first. Only `getJob` returns them, and only if the job has reported. */

@@ -18,7 +18,10 @@ import type { StoredStep, Write } from './types.js'
 /** One call of a step's function. */
 export interface StepTry {
   readonly name: string
+  readonly occurrence: number
   readonly keyOccurrence: number
+  /** From 1. */
+  readonly try: number
 }
 
 interface Scope extends StepTry {
@@ -157,7 +160,14 @@ export class RunSteps {
         return createHash('sha256').update(`${journal.scope}/${keyOccurrence}/${call.name}`).digest('hex').slice(0, 32)
       }
     }
-    const scope: Scope = { runner: this.#runner, outer: enclosing.getStore(), name: call.name, keyOccurrence }
+    const scope: Scope = {
+      runner: this.#runner,
+      outer: enclosing.getStore(),
+      name: call.name,
+      occurrence: call.occurrence,
+      keyOccurrence,
+      try: (call.stored?.tries ?? 0) + 1
+    }
     try {
       return await enclosing.run(scope, run, context)
     } finally {

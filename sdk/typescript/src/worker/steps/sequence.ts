@@ -31,6 +31,8 @@ export class Sequence {
   current: Call | undefined
   /** The number of outcomes that it has received. */
   position = 0
+  /** The greatest order among them. */
+  receivedOrder = 0
   readonly #history: History
   readonly #events: SequenceEvents
   /** Sorted by order. */
@@ -123,6 +125,7 @@ export class Sequence {
     if (!turn.deliver) return
     this.current = turn.call
     this.position += 1
+    this.receivedOrder = Math.max(this.receivedOrder, turn.order)
     if (this.#overdue) this.#overdue.isOpen = false
     this.remove(turn.call)
     turn.deliver()

@@ -1,0 +1,50 @@
+/** A job's events. The next page is requested once the reader has taken the last, so a slow one buffers one page. */
+
+import { invalidField, refuseUnknown } from '../base/errors.js'
+import type { JobAddress } from '../wire/types.js'
+import { Polls } from './polls.js'
+import { throwIfRefused, type Cursor, type News, type Requester } from './request.js'
+import type { EventsOptions, JobEvent } from './types.js'
+
+const pollsOf = new WeakMap<Requester, Polls>()
+
+export async function* followJob(
+  connection: Requester,
+  { queue, id }: JobAddress,
+  options: EventsOptions
+): AsyncGenerator<JobEvent, void, undefined> {
+  refuseUnknown(options, ['after', 'signal'])
+  const { after, signal } = options
+  if (after !== undefined && typeof after !== 'string') throw invalidField('after', after, "an event's id")
+  // Node warns if many viewers listen to one signal.
+  for await (const page of eventPages(connection, { queue, id, after }, signal && AbortSignal.any([signal]))) {
+    for (const event of page) {
+      signal?.throwIfAborted()
+      yield event
+    }
+  }
+}
+
+/** Yields the events of each response. `first` is one that the caller has already read. */
+export async function* eventPages(
+  connection: Requester,
+  { queue, id, after }: Cursor,
+  signal: AbortSignal | undefined,
+  first?: News
+): AsyncGenerator<JobEvent[], void, undefined> {
+  const polls = pollsOf.get(connection) ?? new Polls(connection)
+  if (!connection.isolatesCalls) pollsOf.set(connection, polls)
+  let news = first ?? (await polls.next({ queue, id, after }, true, signal))
+  for (;;) {
+    throwIfRefused(news)
+    const { events = [] } = news
+    after = events.at(-1)?.id ?? after
+    if (events.length > 0) yield events
+    if (news.done) return
+    news = await polls.next({ queue, id, after }, events.some(showsWork), signal)
+  }
+}
+
+function showsWork(event: JobEvent): boolean {
+  return event.type === 'state' ? event.state === 'active' : event.type !== 'position'
+}

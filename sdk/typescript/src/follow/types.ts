@@ -1,0 +1,29 @@
+/** What a viewer of a job receives. */
+
+import type { JobWait } from '../wire/step-types.js'
+import type { JobState } from '../wire/types.js'
+
+/** One event of a job. Pass its `id` as `after` to resume behind it. `Chunk` is not checked at run time. */
+export type JobEvent<Result = unknown, Chunk = unknown> = { id: string } & (
+  | { type: 'state'; state: JobState; attempt: number; waitingFor?: JobWait; startAt?: Date }
+  | { type: 'position'; ahead: number; capped?: boolean; estimated?: boolean; startTime?: Date }
+  | { type: 'progress'; progress: unknown }
+  | { type: 'chunk'; data: Chunk; run: number; source: string; step?: string }
+  | { type: 'discard'; sources?: string[]; run?: number; all?: boolean }
+  | { type: 'gap'; reason: 'dropped' | 'limit' }
+  | { type: 'result'; state: 'completed'; output: Result; outputError?: string }
+  | { type: 'result'; state: 'failed' | 'cancelled'; output?: unknown }
+)
+
+export interface EventsOptions {
+  /** The `id` of the last event that the viewer has. Default: start with the first chunk. */
+  after?: string | undefined
+  /** Ends the iteration, which throws the signal's reason. */
+  signal?: AbortSignal | undefined
+}
+
+/** The parts of a web `Request` that `eventsResponse` reads. */
+export interface EventsRequest {
+  headers: { get(name: string): string | null }
+  signal?: AbortSignal | undefined
+}

@@ -1,0 +1,152 @@
+/** The chunks of one attempt that the server does not have yet. A marker takes the place of those that are dropped. */
+
+import { invalidField } from '../base/errors.js'
+import { encode } from '../base/exact-json.js'
+import { wellFormedJson } from '../base/well-formed.js'
+
+/** The server's limits. It would drop whatever a buffer held beyond a whole stream. */
+const CHUNK_BYTES_MAX = 64 * 1024
+const STREAM_BYTES_MAX = 8 * 1024 * 1024
+const STREAM_CHUNKS_MAX = 100_000
+const REPORT_CHUNKS_MAX = 1000
+/** Well below the 1 MiB that proxies often allow. */
+const REPORT_BYTES_MAX = 256 * 1024
+/** More chunks get their own requests, which can be given up if they delay the settlement. */
+const CARRIED_BYTES_MAX = 8 * 1024
+const CARRIED_CHUNKS_MAX = 100
+
+/** Where a handler emitted a chunk: in a step's function, or after it had received the outcome of that order. */
+export interface Origin {
+  step?: { name: string; occurrence: number; try: number }
+  after?: number
+}
+
+export type Chunk = Origin & ({ data: unknown } | { dropped: number })
+
+/** A chunk, as text so that later changes to the handler's object are not sent. Without `json`, `count` dropped ones. */
+interface Entry {
+  origin: Origin
+  json?: string
+  bytes: number
+  count: number
+}
+
+/** Returns the JSON of an emitted value, or throws. */
+export function chunkJson(value: unknown): string {
+  if (value === undefined) throw invalidField('chunk', value, 'a JSON value')
+  const json = wellFormedJson(encode('chunk', value))
+  if (Buffer.byteLength(json) <= CHUNK_BYTES_MAX) return json
+  throw invalidField('chunk', value, `up to ${CHUNK_BYTES_MAX} bytes of JSON`, CHUNK_BYTES_MAX)
+}
+
+export class ChunkBuffer {
+  readonly #entries: Entry[] = []
+  #bytes = 0
+  /** The number of leading entries that are in a report. */
+  #taken = 0
+  #addedCount = 0
+  #endedCount = 0
+  readonly #waiters: { count: number; resolve: () => void }[] = []
+  /** The chunks before the entries that were given up. */
+  #gapCount = 0
+  #isGapDue = false
+  #isClosed = false
+
+  get hasUntaken(): boolean {
+    return this.#entries.length > this.#taken || (this.#isGapDue && this.#gapCount > 0)
+  }
+
+  get isAwaited(): boolean {
+    return this.#waiters.length > 0
+  }
+
+  /** Whether the next report should not wait for the interval. */
+  get isUrgent(): boolean {
+    return this.isAwaited || this.#entries.length >= REPORT_CHUNKS_MAX || this.#bytes >= REPORT_BYTES_MAX
+  }
+
+  get fitsSettlement(): boolean {
+    return this.#entries.length <= CARRIED_CHUNKS_MAX && this.#bytes <= CARRIED_BYTES_MAX
+  }
+
+  /** Returns false if the buffer is full. */
+  add(json: string, origin: Origin): boolean {
+    if (this.#isClosed) return true
+    this.#addedCount += 1
+    const bytes = Buffer.byteLength(json)
+    if (this.#entries.length < STREAM_CHUNKS_MAX && this.#bytes + bytes <= STREAM_BYTES_MAX) {
+      this.#entries.push({ origin, json, bytes, count: 1 })
+      this.#bytes += bytes
+      return true
+    }
+    const last = this.#entries.at(-1) as Entry
+    if (last.json === undefined) last.count += 1
+    else this.#entries.push({ origin, bytes: 0, count: 1 })
+    return false
+  }
+
+  /** Returns the chunks of the next report. They stay here until `confirm` or `dropTaken`. */
+  take(): Chunk[] | undefined {
+    const chunks: Chunk[] = this.#gapCount > 0 ? [{ dropped: this.#gapCount }] : []
+    this.#isGapDue = false
+    let total = 0
+    for (const { origin, json, bytes, count } of this.#entries) {
+      total += bytes
+      if (chunks.length === REPORT_CHUNKS_MAX || total > REPORT_BYTES_MAX) break
+      chunks.push(json === undefined ? { ...origin, dropped: count } : { ...origin, data: JSON.parse(json) as unknown })
+      this.#taken += 1
+    }
+    return chunks.length > 0 ? chunks : undefined
+  }
+
+  putBack(): void {
+    this.#taken = 0
+  }
+
+  /** Forgets the taken chunks, which are stored. */
+  confirm(): void {
+    this.#gapCount = 0
+    this.#remove(this.#taken)
+  }
+
+  /** Gives up the taken chunks. Their marker gets one report of its own, and then goes with each until it is stored. */
+  dropTaken(): void {
+    this.#isGapDue ||= this.#taken > 0
+    this.#gapCount += this.#remove(this.#taken)
+  }
+
+  /** Leaves what a settlement can carry. */
+  dropBacklog(): void {
+    this.#gapCount += this.#remove(this.fitsSettlement ? this.#taken : this.#entries.length)
+    this.retryGap()
+  }
+
+  /** Makes a marker that is not stored yet worth another report. */
+  retryGap(): void {
+    this.#isGapDue = true
+  }
+
+  /** Resolves once the chunks so far are stored or given up. It returns no promise if there are none. */
+  drained(): Promise<void> | undefined {
+    if (this.#entries.length === 0) return undefined
+    return new Promise((resolve) => this.#waiters.push({ count: this.#addedCount, resolve }))
+  }
+
+  /** Forgets all chunks, and ignores further ones. */
+  close(): void {
+    this.#isClosed = true
+    this.#taken = this.#entries.length
+    this.confirm()
+  }
+
+  /** Removes leading entries, and returns the number of chunks that they stand for. */
+  #remove(length: number): number {
+    const removed = this.#entries.splice(0, length)
+    this.#taken = 0
+    for (const { bytes } of removed) this.#bytes -= bytes
+    const total = removed.reduce((sum, { count }) => sum + count, 0)
+    this.#endedCount += total
+    while ((this.#waiters[0]?.count ?? Infinity) <= this.#endedCount) this.#waiters.shift()?.resolve()
+    return total
+  }
+}
