@@ -1,8 +1,9 @@
 // One process serves the API and works the tasks.
 
 import { once } from 'node:events'
-import { createServer } from 'node:http'
+import { createServer, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { pipeline, Readable } from 'node:stream'
 import { z } from 'zod'
 
 import { createTables, db } from './db.js'
@@ -16,11 +17,21 @@ function errorReply(error: unknown): Reply {
   return [500, { error: 'internal error' }]
 }
 
+/** Sends a web `Response`. If the browser leaves, the pipeline cancels its body, which is no error. */
+function stream({ status, headers, body }: Response, response: ServerResponse): void {
+  response.writeHead(status, { ...Object.fromEntries(headers), connection: 'close' })
+  if (body) pipeline(Readable.fromWeb(body), response, () => {})
+  else response.end()
+}
+
 await createTables()
 await app.work()
 
+const shutdown = new AbortController()
 const server = createServer(async (request, response) => {
-  const [status, body] = await route(request).catch(errorReply)
+  const reply = await route(request, shutdown.signal).catch(errorReply)
+  if (reply instanceof Response) return stream(reply, response)
+  const [status, body] = reply
   // Otherwise a busy client could keep its connection, and so the process, alive during a shutdown.
   if (!server.listening) response.setHeader('connection', 'close')
   response.writeHead(status, { 'content-type': 'application/json' }).end(`${JSON.stringify(body)}\n`)
@@ -31,6 +42,8 @@ console.log(`listening on http://127.0.0.1:${(server.address() as AddressInfo).p
 // The workers drain on these signals by themselves. Requests in flight may still enqueue, so the client closes after
 // the HTTP server. Running handlers need the pool, so it closes last.
 await new Promise((resolve) => process.on('SIGTERM', resolve).on('SIGINT', resolve))
+// Event streams would keep the server open. Their browsers resume on the next process.
+shutdown.abort()
 await once(server.close(), 'close')
 await app.close()
 await db.$client.end()

@@ -1,5 +1,6 @@
 // The HTTP API. A real service would take the tenant from the session, not from the path.
 
+import { readFileSync } from 'node:fs'
 import type { IncomingMessage } from 'node:http'
 import { json } from 'node:stream/consumers'
 import { eq } from 'drizzle-orm'
@@ -8,12 +9,14 @@ import { z } from 'zod'
 
 import { db, tenants } from './db.js'
 import {
-  app, Decision, ForTenant, importContact, issueInvoice, NewInvoice, NewRefund, refund, summarizeImport, welcome
+  app, Decision, ForTenant, importContact, issueInvoice, NewInvoice, NewRefund, refund, summarizeImport, welcome,
+  writeStatement
 } from './tasks.js'
 
-export type Reply = [status: number, body: object]
+export type Reply = [status: number, body: object] | Response
 
 const NOT_FOUND: Reply = [404, { error: 'not found' }]
+const STATEMENT_PAGE = readFileSync(new URL('statement.html', import.meta.url), 'utf8')
 const NewTenant = z.object({ name: z.string().min(1), email: z.email() })
 const NewImport = z.object({ emails: z.array(z.string()) })
 
@@ -74,7 +77,27 @@ async function showJob(tenantId: string, taskName: string, id: string): Promise<
   return [200, { state: job.state, rows: job.batchCounts, waitingFor: job.waitingFor?.name, result }]
 }
 
-export async function route(request: IncomingMessage): Promise<Reply> {
+async function startStatement(tenantId: string): Promise<Reply> {
+  if ((await db.$count(tenants, eq(tenants.id, tenantId))) === 0) return NOT_FOUND
+  const { id } = await writeStatement.enqueue({ tenantId })
+  return [202, { page: `/tenants/${tenantId}/statements/${id}` }]
+}
+
+/** A job's ID is no secret, so the route checks whose job it is. */
+async function followStatement(tenantId: string, id: string, request: IncomingMessage, signal: AbortSignal): Promise<Reply> {
+  try {
+    const job = await writeStatement.queue.getJob(id)
+    if (!job || ForTenant.parse(job.data).tenantId !== tenantId) return NOT_FOUND
+  } catch (error) {
+    if (!(error instanceof MillpondError && error.retryable)) throw error
+    // EventSource gives up on an error status, but reconnects after an empty stream.
+    return new Response('', { headers: { 'content-type': 'text/event-stream' } })
+  }
+  const headers = new Headers({ 'last-event-id': String(request.headers['last-event-id'] ?? '') })
+  return writeStatement.job(id).eventsResponse({ headers, signal })
+}
+
+export async function route(request: IncomingMessage, shutdown: AbortSignal): Promise<Reply> {
   const line = `${request.method} ${request.url}`
   if (line === 'POST /tenants') return signUp(await json(request))
   const [, billed] = /^POST \/tenants\/([^/]+)\/invoices$/.exec(line) ?? []
@@ -85,6 +108,11 @@ export async function route(request: IncomingMessage): Promise<Reply> {
   if (owner && refundId) return decideRefund(owner, z.uuid().parse(refundId), await json(request))
   const [, importer] = /^POST \/tenants\/([^/]+)\/imports$/.exec(line) ?? []
   if (importer) return startImport(z.uuid().parse(importer), await json(request))
+  const [, customer] = /^POST \/tenants\/([^/]+)\/statements$/.exec(line) ?? []
+  if (customer) return startStatement(z.uuid().parse(customer))
+  const [, viewer, statementId, events] = /^GET \/tenants\/([^/]+)\/statements\/([^/]+)(\/events)?$/.exec(line) ?? []
+  if (viewer && events) return followStatement(viewer, z.uuid().parse(statementId), request, shutdown)
+  if (viewer) return new Response(STATEMENT_PAGE, { headers: { 'content-type': 'text/html' } })
   const [, tenantId, task, id] = /^GET \/tenants\/([^/]+)\/jobs\/([^/]+)\/([^/]+)$/.exec(line) ?? []
   return tenantId && task && id ? showJob(tenantId, task, z.uuid().parse(id)) : NOT_FOUND
 }

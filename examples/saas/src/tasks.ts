@@ -1,6 +1,7 @@
 // The background work. Each task has its own queue, and retries with backoff.
 
 import { randomUUID } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { and, eq, lt } from 'drizzle-orm'
 import { Millpond, SignalTimeoutError, TerminalError } from 'millpond'
 import { z } from 'zod'
@@ -16,6 +17,7 @@ export const Decision = z.object({ approved: z.boolean(), by: z.string().min(1) 
 const Refund = NewRefund.extend(ForTenant.shape)
 const Email = z.email()
 const DAY_MS = 86_400_000
+const WORD_MS = 100
 const PAYMENT_CENTS_MAX = 1_000_000
 
 export const welcome = app.task('welcome', { schema: ForTenant }, async ({ tenantId }) => {
@@ -80,6 +82,20 @@ export const summarizeImport = app.task('summarize-import', { schema: ForTenant 
   const { total, completed, failed } = batch.counts
   console.log(`tenant ${tenantId} imported ${completed} of ${total} contacts`)
   return { total, imported: completed, failed }
+})
+
+// Streams its text word by word, as a language model would. A retry replaces only the sentence of the step that failed.
+export const writeStatement = app.task('write-statement', { schema: ForTenant, retryDelayMs: 200 }, async ({ tenantId }, job) => {
+  async function write(text: string) {
+    for (const word of text.split(' ')) job.emit(await sleep(WORD_MS, `${word} `))
+  }
+  await job.step('contacts', async () => {
+    await write(`You have ${await db.$count(contacts, eq(contacts.tenantId, tenantId))} contacts.`)
+  })
+  await job.step('invoices', async () => {
+    await write('We have sent you')
+    await write(`${await db.$count(invoices, eq(invoices.tenantId, tenantId))} invoices.`)
+  })
 })
 
 export const markOverdue = app.task('mark-overdue', { schedule: '0 * * * *' }, async () => {

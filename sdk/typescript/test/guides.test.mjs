@@ -75,6 +75,7 @@ follow('run-a-flow')
 follow('run-a-batch')
 follow('run-steps')
 follow('call-other-tasks')
+follow('follow-a-job')
 follow('serve-many-tenants')
 
 // This page's `sh` block starts a Python worker, which does not exit.

@@ -19,6 +19,7 @@ import { repository, temporaryDirectory } from './support/server.mjs'
 const sdk = resolve(import.meta.dirname, '..')
 const TYPE_CHECKED_GUIDES = [
   'call-other-tasks',
+  'follow-a-job',
   'limit-the-rate',
   'prevent-duplicate-jobs',
   'replay-dead-letters',

@@ -10,6 +10,7 @@ import { Millpond } from 'millpond'
 import pg from 'pg'
 
 import { env, offlineProject, platformArchive, run, sdkArchive } from '../support/archives.mjs'
+import { openPage } from '../support/browser.mjs'
 import { collect } from '../support/client.mjs'
 import { query, startPostgres } from '../support/postgres.mjs'
 import { halt, serversOf } from '../support/processes.mjs'
@@ -46,7 +47,7 @@ async function start(t, databaseUrl) {
     return { status: response.status, ...(await response.json()) }
   }
   const resultOf = ({ job }) => eventually('the job completes', async () => (await request(job)).result)
-  return { child, closed, output, request, resultOf }
+  return { url, child, closed, output, request, resultOf }
 }
 
 test('the SaaS example type-checks', async () => {
@@ -168,4 +169,41 @@ test('the SaaS example pays only an approved refund, escalates a failed one, and
   child.kill('SIGTERM')
   await closed
   assert.doesNotMatch(output.stdout, /to finance/)
+})
+
+test('the SaaS example shows a browser the same text after a reload, a server kill and a retry', async (t) => {
+  const postgres = await startPostgres()
+  const lock = new pg.Client(postgres.url)
+  t.after(() => lock.end().then(() => postgres.stop()))
+  const [{ url, child, closed, request }, page] = await Promise.all([start(t, postgres.url), openPage(t)])
+  const acme = await request('/tenants', { name: 'Acme', email: 'ada@example.com' })
+  const other = await request('/tenants', { name: 'Other', email: 'bob@example.com' })
+  async function assertShows(status, text) {
+    await page.locator('#status', { hasText: status }).waitFor()
+    await page.locator('#text', { hasText: text.slice(-9) }).waitFor()
+    assert.equal(await page.innerText('#text'), text)
+  }
+  const opening = 'You have 0 contacts. We have sent you'
+
+  // The lock stops the handler in the middle of its second step.
+  await lock.connect()
+  await lock.query('begin; lock table invoices')
+  const statement = await request(`/tenants/${acme.id}/statements`, {})
+  assert.equal((await request(`${statement.page.replace(acme.id, other.id)}/events`)).status, 404)
+  await page.goto(url + statement.page)
+  await assertShows('active', opening)
+  await page.reload()
+  await assertShows('active', opening)
+
+  await halt(serversOf(child)[0], 'SIGKILL')
+  const cancel =
+    "select pg_cancel_backend(pid) from pg_stat_activity where wait_event_type = 'Lock' and query ~ 'count.*invoices'"
+  await eventually('the step fails', async () => (await query(postgres.url, cancel)).length > 0)
+  await lock.query('rollback')
+  await assertShows('completed', `${opening} 0 invoices.`)
+  await page.reload()
+  await assertShows('completed', `${opening} 0 invoices.`)
+  assert.match(await (await fetch(`${url}${statement.page}/events`)).text(), /"run":2/)
+  child.kill('SIGTERM')
+  assert.deepEqual(await closed, [0, null])
 })
