@@ -6,6 +6,7 @@ pub mod declaration;
 mod schedule;
 mod search;
 pub mod step;
+pub mod stream;
 
 pub use schedule::{SCHEDULE, UNSCHEDULE};
 pub use search::{CHANGE_ALL, FIND, FIND_ALL, PURGE, REDRIVE};
@@ -264,9 +265,10 @@ const REPORTED: &[Field] = &[
     optional("progress", Json(4 << 10), "Replaces the progress: any JSON of up to 4 KiB."),
     optional("logs", List(&Text(0, BODY_BYTES_MAX), 0, 1_000), "Lines to append, truncated at 4 KiB."),
     optional("dropped_count", Integer(0, COUNT_MAX), "The lines that the worker dropped before these."),
+    stream::CHUNKS,
 ];
 const LAST_REPORT: Field =
-    optional("report", Object(&[REPORTED]), "Progress and logs to store first. Needs `lease_generation`.");
+    optional("report", Object(&[REPORTED]), "A last report, to store first. Needs `lease_generation`.");
 
 const TARGETS_WITH_OUTPUTS: Shape =
     List(&Object(&[TARGET, &[OWN_OUTPUT, OUTPUT_ERROR, LAST_REPORT]]), 1, JOBS_MAX);
@@ -444,7 +446,7 @@ pub const SUPERVISE: Shape = Object(&[&[
 ]]);
 
 /// Every body, by the name of its OpenAPI component.
-pub const BODIES: [(&str, Shape); 34] = [
+pub const BODIES: [(&str, Shape); 35] = [
     ("JobBatchAddInput", batch::ADD),
     ("JobBatchInput", batch::CREATE),
     ("JobBatchRetryInput", batch::RETRY),
@@ -459,6 +461,7 @@ pub const BODIES: [(&str, Shape); 34] = [
     ("JobFindAllInput", FIND_ALL),
     ("JobFindInput", FIND),
     ("JobFlowInput", FLOW),
+    ("JobFollowInput", stream::FOLLOW),
     ("JobHoldInput", HOLD),
     ("JobPublishInput", PUBLISH),
     ("JobPurgeInput", PURGE),

@@ -16,6 +16,7 @@ mod sample;
 mod schedule;
 mod settings;
 mod step;
+mod stream;
 mod value;
 mod why;
 mod worker;
@@ -45,6 +46,7 @@ pub use sample::{Percentile, Sample, SampleList};
 pub use schedule::{JobSchedule, JobScheduleList, Occurrence};
 pub use settings::{JobGroup, JobSettings, JobTemplate};
 pub use step::{JobSignalSent, JobStep, JobStepList, JobStepResult, JobStepsStored, JobWait};
+pub use stream::{FollowError, JobEvent, JobNews, JobReported, JobsFollowed};
 pub use value::{Generation, Json, Span, Time};
 pub use why::Why;
 pub use worker::{

@@ -34,6 +34,7 @@
 mod batches;
 mod calls;
 mod flows;
+mod follow;
 mod groups;
 mod input;
 mod job;
@@ -59,6 +60,7 @@ pub use self::batches::{
 };
 pub use self::calls::{CallLink, ChildQuery, ChildState, JobCall, JobCaller, JobChild, JobChildPage};
 pub use self::flows::{Flow, FlowJob, FlowMember, JobReference, OnParentFailure, ParentOutput, SentFlow};
+pub use self::follow::{FollowError, FollowedJob, GapReason, JobEvent, JobEventType, JobNews};
 pub use self::groups::{JobGroupPage, JobGroupStatus};
 pub use self::input::{JobGroup, JobOptions, NewJob};
 pub use self::job::{FailureReason, Job, JobSettings, JobSource, JobState};
@@ -67,7 +69,7 @@ pub use self::queues::{
     DeleteJobQueue, JobDeclaration, JobQueue, JobQueueSpec, JobQueueStatus, JobQueueUpdate, JobSubscription,
     NewJobQueue, Policy, Supervise,
 };
-pub use self::report::{JobReport, LogLine};
+pub use self::report::{JobReport, LogLine, NewChunk};
 pub use self::roster::{HeldJob, WorkerQueue, WorkerState, WorkerStatus};
 pub use self::schedules::{Missed, NewSchedule, Occurrence, OccurrenceOutcome, Schedule, SkipReason};
 pub use self::search::{

@@ -358,11 +358,13 @@ impl From<inner::JobOutcome> for JobOutcome {
             | inner::JobOutcome::Children(_)
             | inner::JobOutcome::Declared(_)
             | inner::JobOutcome::Flows(_)
+            | inner::JobOutcome::Followed(_)
             | inner::JobOutcome::Groups(_)
             | inner::JobOutcome::Searched(_)
             | inner::JobOutcome::Signalled(_)
             | inner::JobOutcome::Steps(_)
             | inner::JobOutcome::StepsStored(_)
+            | inner::JobOutcome::StreamFull(_)
             | inner::JobOutcome::Waits(_) => unreachable!("the embedding API has no such command"),
             inner::JobOutcome::Sent(own) => Self::Sent(own),
         }

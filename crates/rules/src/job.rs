@@ -11,6 +11,7 @@ mod declaration;
 pub(crate) mod due;
 pub(crate) mod fetch;
 pub(crate) mod flow;
+mod follow;
 pub(crate) mod intake;
 mod journal;
 pub mod limits;
@@ -23,6 +24,7 @@ pub(crate) mod send;
 pub(crate) mod settle;
 pub(crate) mod state;
 pub mod statistics;
+mod stream;
 pub(crate) mod transaction;
 pub mod worker;
 
@@ -36,6 +38,7 @@ pub use declaration::{
 };
 pub use fetch::rate::RateLimit;
 pub use flow::{FlowMember, FlowPlace, Members, OnParentFailure};
+pub use follow::{FollowCursor, FollowedJob, JobEvent, JobNews, Position};
 pub use intake::edit::{EditAction, JobEdit, SkippedEdit};
 pub use journal::{
     AfterFailure, CallLink, CallPhase, CallProgress, CallRow, Caller, ChildPage, ChildQuery, ChildRow,
@@ -60,4 +63,5 @@ pub use schedule::{NewSchedule, Occurrence, OccurrenceOutcome, ScheduleRow, Skip
 pub use search::scan::{JobOrder, JobScan, ScanSource};
 pub use search::{Search, Searched, StateCounts, StateFilter};
 pub use send::dedup::Dedup;
+pub use stream::{ChunkOrigin, ChunkSource, GapReason, NewChunk, Stream, StreamItem, StreamPage};
 pub use worker::report::{JobReport, LogLine, NewReport};

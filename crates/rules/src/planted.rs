@@ -182,6 +182,22 @@ mod faults {
         SuspensionFreesKey,
         /// A manual retry does not repeat a wait that timed out.
         TimeoutSurvivesRetry,
+        /// A finished job takes the late chunks of its aborted attempt.
+        ChunkAfterResult,
+        /// A chunk does not wake the viewers of its job.
+        ChunkDoesNotWake,
+        /// A repeated report appends its chunks again.
+        ChunksAppendedTwice,
+        /// A new run discards no chunks.
+        DiscardMissed,
+        /// A step's next try leaves the chunks of the one before.
+        EarlierTryKept,
+        /// A cursor from another stream is taken for an offset in this one.
+        ForeignCursorAccepted,
+        /// A redriven job keeps its steps, but not their chunks.
+        RedriveLosesChunks,
+        /// A new run also discards the chunks of stored steps.
+        ReplayedChunksDiscarded,
         /// An overview reports a failed parent although no child waits for it.
         BlockerWithoutChild,
         /// A job with unfinished parents can be fetched.
@@ -353,6 +369,18 @@ mod faults {
             Self::RetriesNotRenewed,
             Self::SuspensionFreesKey,
             Self::TimeoutSurvivesRetry,
+        ];
+
+        /// The faults that appear only in the simulation of streams. They are not in [`Self::ALL`].
+        pub const STREAMS: [Self; 8] = [
+            Self::ChunkAfterResult,
+            Self::ChunkDoesNotWake,
+            Self::ChunksAppendedTwice,
+            Self::DiscardMissed,
+            Self::EarlierTryKept,
+            Self::ForeignCursorAccepted,
+            Self::RedriveLosesChunks,
+            Self::ReplayedChunksDiscarded,
         ];
 
         /// Enables a fault on this thread, or with `None` disables it.

@@ -17,11 +17,11 @@ use crate::id::{MessageId, Sequence, UploadId};
 use crate::job::statistics::Sample;
 use crate::job::worker::{Cancellation, Watch, WorkerCommand, WorkerId, WorkerOutcome, WorkerView};
 use crate::job::{
-    AddMembers, ChildPage, ChildQuery, Declare, Declared, Fetch, Find, FlowJob, FlowMember, GroupCounts,
-    JobAction, JobBatchView, JobCommand, JobId, JobOutcome, JobQueueChange, JobQueueView, JobStep, JobView,
-    Members, NewBatch, NewCall, NewJob, NewReport, NewSchedule, NewSignal, NewStep, OutputPage, Policy,
-    Redrive, Redriven, Relation, ScheduleRow, Search, Searched, SentJob, SettleJobs, Signalled, Span,
-    StartTime, StepPage, StepStored, Supervise, UpdateJobs,
+    AddMembers, ChildPage, ChildQuery, Declare, Declared, Fetch, Find, FlowJob, FlowMember, FollowedJob,
+    GroupCounts, JobAction, JobBatchView, JobCommand, JobId, JobNews, JobOutcome, JobQueueChange,
+    JobQueueView, JobStep, JobView, Members, NewBatch, NewCall, NewJob, NewReport, NewSchedule, NewSignal,
+    NewStep, OutputPage, Policy, Redrive, Redriven, Relation, ScheduleRow, Search, Searched, SentJob,
+    SettleJobs, Signalled, Span, StartTime, StepPage, StepStored, Supervise, UpdateJobs,
 };
 use crate::outcome::Outcome;
 use crate::queue::{
@@ -185,8 +185,11 @@ requests! { [Job]
         JobCommand::Redrive(queue, redrive), JobOutcome::Redriven(results) => results;
     related_jobs(queue: Box<str>, job: JobId, relation: Relation, page: Option<OutputPage>) -> Members =
         JobCommand::Related(queue, job, relation, page), JobOutcome::Members(members) => members;
-    report_job(queue: Box<str>, report: NewReport) -> Vec<JobId> =
-        JobCommand::Report(queue, Box::new(report)), JobOutcome::Affected(ids, _) => ids;
+    report_job(queue: Box<str>, report: NewReport) -> (Vec<JobId>, bool) =
+        JobCommand::Report(queue, Box::new(report)),
+        JobOutcome::Affected(ids, _) => (ids, false), JobOutcome::StreamFull(ids) => (ids, true);
+    follow_jobs(jobs: Vec<FollowedJob>, wait: Span) -> Vec<(usize, JobNews)> =
+        JobCommand::Follow(jobs, wait), JobOutcome::Followed(news) => news;
     samples(queue: Box<str>, from: Timestamp, to: Timestamp, limit: usize) -> Vec<Arc<Sample>> =
         JobCommand::Samples(queue, from, to, limit), JobOutcome::Samples(samples) => samples;
     send_flow(jobs: Vec<FlowJob>) -> Vec<SentJob> = JobCommand::Flow(jobs), JobOutcome::Sent(sent) => sent;

@@ -50,7 +50,7 @@ pub struct JobsUpdated {
     pub existing_id: Option<Uuid>,
 }
 
-/// The result of a change of state, or of a report.
+/// The result of a change of state.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct JobsAffected {
     /// The jobs to which it applied. The others were skipped.

@@ -32,6 +32,8 @@ const RESPONSES: &[fn(&mut SchemaGenerator) -> Schema] = &[
     SchemaGenerator::subschema_for::<response::JobsCommitted>,
     SchemaGenerator::subschema_for::<response::JobsDeclared>,
     SchemaGenerator::subschema_for::<response::JobsFetched>,
+    SchemaGenerator::subschema_for::<response::JobsFollowed>,
+    SchemaGenerator::subschema_for::<response::JobReported>,
     SchemaGenerator::subschema_for::<response::JobsPurged>,
     SchemaGenerator::subschema_for::<response::JobsRedriven>,
     SchemaGenerator::subschema_for::<response::JobsSent>,

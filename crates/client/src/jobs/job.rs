@@ -186,6 +186,9 @@ pub struct Job {
     /// The number of its stored steps, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step_count: Option<u32>,
+    /// The number of chunks in its stream, including discarded ones, if it has a stream.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub chunk_count: Option<u32>,
     /// What it waits for while it is suspended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<JobWait>,

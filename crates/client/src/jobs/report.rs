@@ -32,6 +32,24 @@ pub struct JobReport {
     /// The number of lines that the caller has dropped since its previous report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dropped_count: Option<u32>,
+    /// Up to 1,000 chunks to append to the job's stream. They need `number`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub chunks: Vec<NewChunk>,
+}
+
+/// A value for a job's viewers. The job's next run discards it.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct NewChunk {
+    /// Any JSON of up to 64 KiB.
+    pub data: Box<RawValue>,
+}
+
+impl NewChunk {
+    /// Creates a chunk.
+    pub fn new(data: Box<RawValue>) -> Self {
+        Self { data }
+    }
 }
 
 impl JobReport {
@@ -44,6 +62,7 @@ impl JobReport {
             progress: None,
             logs: Vec::new(),
             dropped_count: None,
+            chunks: Vec::new(),
         }
     }
 }

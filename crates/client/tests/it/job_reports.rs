@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use millpond_client::Error;
-use millpond_client::jobs::{ActiveJob, Job, JobTally};
+use millpond_client::jobs::{
+    ActiveJob, FetchOptions, FollowedJob, Job, JobEventType, JobReport, JobTally, NewChunk,
+};
 use millpond_test_wait::eventually_async;
 use tokio::task::JoinHandle;
 
@@ -27,6 +29,24 @@ async fn complete(route: Route, handler: fn(&ActiveJob)) -> (Job, usize) {
 
 pub(crate) fn lines(job: &Job) -> Vec<&str> {
     job.logs.iter().map(|line| line.text.as_str()).collect()
+}
+
+#[tokio::test]
+async fn a_viewer_gets_a_reported_chunk_once() {
+    let server = server(|_| {}).await;
+    let jobs = server.client.jobs();
+    let id = send(&server, 1).await;
+    let job = jobs.fetch("q", &FetchOptions::default()).await.unwrap().remove(0);
+    let mut report = JobReport::new(&id, job.lease_generation.unwrap());
+    report.number = Some(1);
+    report.chunks = vec![NewChunk::new(serde_json::from_str("null").unwrap())];
+    assert!(jobs.report("q", &report).await.unwrap());
+    assert_eq!(get(&server, &id).await.chunk_count, Some(1));
+    let mut followed = [FollowedJob::new("q", id)];
+    let chunk = jobs.follow(&followed, Duration::ZERO).await.unwrap().remove(0).events.remove(1);
+    assert_eq!((chunk.kind, chunk.data.unwrap().get()), (JobEventType::Chunk, "null"));
+    followed[0].after = Some(chunk.id);
+    assert!(jobs.follow(&followed, Duration::ZERO).await.unwrap().is_empty());
 }
 
 #[tokio::test]

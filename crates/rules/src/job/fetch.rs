@@ -80,6 +80,7 @@ impl Transaction<'_> {
                     } else {
                         0
                     };
+                    output_bytes += job.bytes_to_begin_run();
                     self.charge.written += job.row.held_bytes();
                     leased.push(job);
                 }
@@ -92,7 +93,11 @@ impl Transaction<'_> {
                 }
             }
         }
-        Ok((self.each(leased, |transaction, job| transaction.view(job, fetch.outputs))?, why))
+        let views = self.each(leased, |transaction, job| {
+            let job = transaction.begin_run(job)?;
+            transaction.view(job, fetch.outputs)
+        })?;
+        Ok((views, why))
     }
 
     /// Advances the walk whose next job comes first. It rereads the index each time, because leasing the head

@@ -37,7 +37,7 @@ use crate::job::limits::{OUTPUT_BYTES_MAX, STEP_OVERHEAD_BYTES};
 use crate::job::{JobId, JobKey, JobOutcome, JobValue, Span};
 
 /// The memory of a usual step without its result.
-const STEP_BYTES: u64 = ENTRY_BYTES + STEP_OVERHEAD_BYTES;
+pub(super) const STEP_BYTES: u64 = ENTRY_BYTES + STEP_OVERHEAD_BYTES;
 
 /// A step as it is returned.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -132,7 +132,7 @@ impl Transaction<'_> {
     }
 
     /// Returns a job's steps without their results.
-    fn steps_of(&mut self, job: &Job) -> Step<Vec<StepView>> {
+    pub(super) fn steps_of(&mut self, job: &Job) -> Step<Vec<StepView>> {
         self.steps_from(job, 0)
     }
 

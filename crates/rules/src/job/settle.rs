@@ -51,8 +51,8 @@ impl Transaction<'_> {
         settle.jobs.iter().try_for_each(|target| check_target(settle.action, target))?;
         let mut settled = BTreeSet::new();
         let affected = self.each_or_split(&settle.jobs, |transaction, target| {
-            if let Some(report) = target.report.as_ref().filter(|_| !transaction.core.space_exhausted) {
-                transaction.store_report(queue, report)?;
+            if let Some(report) = &target.report {
+                transaction.store_last_report(queue, report)?;
             }
             let Some(job) = transaction.target(queue, target)?.filter(|_| settled.insert(target.id)) else {
                 return Ok(None);

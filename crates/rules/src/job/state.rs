@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::declaration::{Declarers, Standing};
+use crate::job::follow::line::Lines;
 use crate::job::search::Searching;
 use crate::job::settle::wait::Waiters;
 use crate::job::statistics::state::Statistics;
@@ -40,6 +41,7 @@ pub(crate) struct Jobs {
     pub(crate) cancellations: Cancellations,
     pub(crate) places: Places,
     pub(crate) waiters: Waiters,
+    pub(crate) lines: Lines,
     pub(crate) searches: BTreeMap<WaiterId, Searching>,
     /// When the environment opened, or last resumed after a stall.
     pub(crate) resumed_at: Timestamp,

@@ -88,6 +88,8 @@ pub(crate) enum Tally {
     Aborted(Worker, Arc<JobRow>, LeaseGeneration, AbortReason),
     /// This batch, which had skipped jobs, was deleted.
     BatchDeleted(JobId),
+    /// A job has changed in a way that its viewers see.
+    Changed(JobId),
     /// A start counts towards a rate limit until this time.
     CountedUntil(Timestamp),
     /// A dead letter arrived.

@@ -35,8 +35,10 @@ fn job_command_bytes(command: &JobCommand) -> usize {
     let text = |text: &Option<Box<str>>| text.as_deref().map_or(0, str::len);
     let trace = |job: &NewJob| job.trace_context.values().map(String::len).sum::<usize>();
     let job = |job: &NewJob| JOB_BYTES + text(&job.data) + text(&job.key) + trace(job);
-    let report =
-        |new: &NewReport| text(&new.progress) + new.lines.iter().map(|line| line.len()).sum::<usize>();
+    let report = |new: &NewReport| {
+        let chunks = new.chunks.iter().map(|chunk| size_of_val(chunk) + text(&chunk.data));
+        text(&new.progress) + new.lines.iter().map(|line| line.len()).chain(chunks).sum::<usize>()
+    };
     let target = |own: &JobTarget| JOB_BYTES + text(&own.output) + own.report.as_deref().map_or(0, report);
     let members = |add: &AddMembers| add.jobs.iter().map(|member| job(&member.job)).sum::<usize>();
     match command {
@@ -56,6 +58,7 @@ fn job_command_bytes(command: &JobCommand) -> usize {
         }
         JobCommand::Flow(jobs) => jobs.iter().map(|flow| job(&flow.job)).sum(),
         JobCommand::Publish(_, new) => job(new),
+        JobCommand::Report(_, new) => report(new),
         JobCommand::Send(_, jobs) | JobCommand::SendAfter(_, jobs, _) => jobs.iter().map(job).sum(),
         JobCommand::Settle(_, settle) => text(&settle.output) + settle.jobs.iter().map(target).sum::<usize>(),
         JobCommand::Signal(_, signal) => JOB_BYTES + signal.data.as_deref().map_or(0, str::len),

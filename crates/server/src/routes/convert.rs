@@ -13,6 +13,7 @@ pub(crate) mod job_input;
 pub(crate) mod job_queue;
 mod job_settings;
 pub(crate) mod job_step;
+pub(crate) mod job_stream;
 pub(crate) mod message;
 pub(crate) mod message_why;
 pub(crate) mod object;

@@ -20,6 +20,7 @@ mod demand;
 mod endings;
 mod fairness;
 mod flows;
+mod follow;
 mod full_disk;
 mod on_failure;
 mod order;
@@ -44,6 +45,7 @@ mod statistics;
 mod step_failures;
 mod step_receipts;
 mod steps;
+mod streams;
 mod trace_context;
 mod workers;
 

@@ -10,8 +10,8 @@ use millpond_rules::id::{QueueNumber, Sequence, Uid};
 use millpond_rules::job::statistics::Sample;
 use millpond_rules::job::worker::FetchRow;
 use millpond_rules::job::{
-    CallRow, ChildRow, GroupCounts, JobBatchRow, JobEntry, JobId, JobKey, JobQueueRow, JobRange, JobRef,
-    JobReport, JobValue, ScheduleRow, Span, StepRow,
+    CallRow, ChildRow, ChunkSource, GroupCounts, JobBatchRow, JobEntry, JobId, JobKey, JobQueueRow, JobRange,
+    JobRef, JobReport, JobValue, ScheduleRow, Span, StepRow, StreamPage,
 };
 use millpond_rules::record::{FanOutRow, Record, RecordKey, SubscriptionRow};
 use millpond_rules::time::Timestamp;
@@ -142,9 +142,11 @@ enum StoredValue<'a> {
     Edge(QueueNumber, JobId),
     Group(GroupCounts),
     History(Cow<'a, [Attempt]>),
+    Page(Cow<'a, StreamPage>),
     Ref(JobRef),
     Report(Cow<'a, JobReport>),
     Sample(Cow<'a, Sample>),
+    Sources(Cow<'a, [ChunkSource]>),
     Step(Cow<'a, StepRow>),
     Text(Cow<'a, str>),
 }
@@ -159,9 +161,11 @@ impl<'a> StoredValue<'a> {
             JobValue::Edge(queue, id) => Self::Edge(*queue, *id),
             JobValue::Group(counts) => Self::Group(*counts),
             JobValue::History(attempts) => Self::History(Cow::Borrowed(attempts)),
+            JobValue::Page(page) => Self::Page(Cow::Borrowed(page)),
             JobValue::Ref(job) => Self::Ref(*job),
             JobValue::Report(report) => Self::Report(Cow::Borrowed(report)),
             JobValue::Sample(sample) => Self::Sample(Cow::Borrowed(sample)),
+            JobValue::Sources(sources) => Self::Sources(Cow::Borrowed(sources)),
             JobValue::Step(step) => Self::Step(Cow::Borrowed(step)),
             JobValue::Text(text) => Self::Text(Cow::Borrowed(text)),
         }
@@ -178,9 +182,11 @@ impl From<StoredValue<'_>> for JobValue {
             StoredValue::Edge(queue, id) => Self::Edge(queue, id),
             StoredValue::Group(counts) => Self::Group(counts),
             StoredValue::History(attempts) => Self::History(attempts.into()),
+            StoredValue::Page(page) => Self::Page(Arc::new(page.into_owned())),
             StoredValue::Ref(job) => Self::Ref(job),
             StoredValue::Report(report) => Self::Report(Arc::new(report.into_owned())),
             StoredValue::Sample(sample) => Self::Sample(Arc::new(sample.into_owned())),
+            StoredValue::Sources(sources) => Self::Sources(Arc::new(sources.into_owned())),
             StoredValue::Step(step) => Self::Step(Arc::new(step.into_owned())),
             StoredValue::Text(text) => Self::Text(text.into()),
         }

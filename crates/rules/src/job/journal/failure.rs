@@ -79,6 +79,7 @@ impl Transaction<'_> {
             next.renew_retries();
         }
         self.rewrite(&mut next, failure, &step);
+        self.discard_earlier_tries(&mut next, &step.row)?;
         self.replace(job, &next)?;
         let retry_limit = next.limit_renewed_by(&step.row);
         Ok(StepStored::Stored(StepView { result: None, long_replay: None, ..step }, retry_limit))

@@ -361,9 +361,10 @@ impl JobRow {
 }
 
 impl DeliveryRow {
-    /// Returns the size with which it counts towards quotas: its payload, and a job's journals.
+    /// Returns the size with which it counts towards quotas: its payload, and a job's journals and streams.
     #[must_use]
     pub fn counted_bytes(&self) -> u64 {
-        self.size_bytes.saturating_add(self.job.as_ref().map_or(0, |job| job.journal_bytes()))
+        self.size_bytes
+            .saturating_add(self.job.as_ref().map_or(0, |job| job.journal_bytes() + job.stream_bytes()))
     }
 }

@@ -73,14 +73,11 @@ fn first_pending_wait(steps: Vec<StepView>, name: &str) -> Option<StepView> {
 
 impl Transaction<'_> {
     pub(in crate::job) fn signal(&mut self, name: &str, new: &NewSignal) -> Step<JobOutcome> {
-        let queue = self.core.job_queue(name)?;
+        self.core.job_queue(name)?;
         check_text("name", Some(&new.name), NAME_BYTES_MAX)?;
         check_text("idempotency_key", new.idempotency_key.as_deref(), NAME_BYTES_MAX)?;
         check_bytes("data", new.data.as_deref(), OUTPUT_BYTES_MAX)?;
-        let job = match self.load_id(queue, new.id)? {
-            Some(job) => Some(self.last_heir(job)?),
-            None => self.heir_of(&SentAs { queue: name.into(), id: new.id })?,
-        };
+        let job = self.job_or_heir(name, new.id)?;
         job.map_or(Ok(Signalled::Missing), |job| self.add_signal(job, new)).map(JobOutcome::Signalled)
     }
 
@@ -132,6 +129,15 @@ impl Transaction<'_> {
         let (held, more) =
             (Totals { messages: 0, ..self.core.totals }, Totals { messages: 0, bytes: signal.size_bytes() });
         if is_awaited { Ok(()) } else { self.core.check_room(held, more) }
+    }
+
+    /// Returns a job, or the one that continues it after its redrives.
+    pub(in crate::job) fn job_or_heir(&mut self, name: &str, id: JobId) -> Step<Option<Job>> {
+        let Ok(queue) = self.core.job_queue(name) else { return Ok(None) };
+        match self.load_id(queue, id)? {
+            Some(job) => self.last_heir(job).map(Some),
+            None => self.heir_of(&SentAs { queue: name.into(), id }),
+        }
     }
 
     /// Follows a job through its redrives. Each heir is newer than the last, which rules out a cycle of reused IDs.

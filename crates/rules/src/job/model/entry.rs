@@ -26,6 +26,7 @@
 //! | `merged` | hour, ID | edge | recent debounced sends whose payload another job took |
 //! | `report` | order | report | jobs with progress or a log |
 //! | `journal`, `source_journal` | order, and `input`, or `step`, `result` or `replay` and a number | step, or text | jobs with steps or signals, and their dead letters |
+//! | `stream`, `source_stream` | order, and `sources`, or `page` and a number | sources, or page | jobs that have emitted, and their dead letters |
 //! | `step_index` | order, name, search | count: the step's number plus 1 | jobs with long journals |
 //! | `call`, `outcome` | call, and a position | call; child | calls and their children, under [`QueueNumber::NONE`] |
 //! | `called` | call | count of 1 | calls that have created a child in the queue |
@@ -51,7 +52,9 @@ use crate::evidence::Attempt;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::statistics::Sample;
 use crate::job::transaction::range_cache::RangeKey;
-use crate::job::{CallRow, ChildRow, GroupCounts, JobBatchRow, JobId, JobReport, Relation, StepRow};
+use crate::job::{
+    CallRow, ChildRow, ChunkSource, GroupCounts, JobBatchRow, JobId, JobReport, Relation, StepRow, StreamPage,
+};
 use crate::time::Timestamp;
 
 /// The key of an entry, or a bound between keys. Keys sort by their bytes.
@@ -249,12 +252,16 @@ pub enum JobValue {
     Group(GroupCounts),
     /// A delivery's unsuccessful attempts, oldest first.
     History(Arc<[Attempt]>),
+    /// A page of a stream.
+    Page(Arc<StreamPage>),
     /// An index entry.
     Ref(JobRef),
     /// A job's progress and log.
     Report(Arc<JobReport>),
     /// A queue's statistics for one interval.
     Sample(Arc<Sample>),
+    /// The sources of a stream that have not been discarded.
+    Sources(Arc<Vec<ChunkSource>>),
     /// A step or a signal.
     Step(Arc<StepRow>),
     /// An output or a result, as JSON.
@@ -307,8 +314,10 @@ impl JobValue {
                 };
                 attempts.iter().map(|own| size_of::<Attempt>() + text(own)).sum()
             }
+            Self::Page(page) => page.size_bytes() as usize,
             Self::Report(report) => report.size_bytes(),
             Self::Sample(_) => size_of::<Sample>() + 768,
+            Self::Sources(sources) => sources.iter().map(ChunkSource::held_bytes).sum(),
             Self::Step(step) => {
                 size_of::<StepRow>()
                     + step.text_bytes()

@@ -11,7 +11,7 @@ use crate::job::declaration::{Declaration, Pass, SettingSet};
 use crate::job::model::settings::SparseSettings;
 use crate::job::{
     BatchPlace, Caller, Dedup, FlowPlace, JobGroup, JobId, JobSettings, Journal, Policy, RateLimit,
-    Resumption, SentAs, Span,
+    Resumption, SentAs, Span, Stream,
 };
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
@@ -220,6 +220,12 @@ pub struct JobRow {
     /// How often it has been copied to its `on_failure` queue.
     #[serde(skip_serializing_if = "is_default")]
     pub failures_sent: u32,
+    /// Its stream, whose pages are separate rows.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stream: Option<Box<Stream>>,
+    /// The digest of its progress, which spares viewers a read; 0 if it has only a log. Version 0.4 did not record this.
+    #[serde(skip_serializing_if = "is_default")]
+    pub progress_digest: Option<u32>,
 }
 
 impl JobRow {
@@ -308,6 +314,9 @@ pub struct Source {
     /// A copy of that job's steps and signals, for a redrive.
     #[serde(default, skip_serializing_if = "is_default")]
     pub journal: Option<Box<Journal>>,
+    /// A copy of its stream, if it has those.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub stream: Option<Box<Stream>>,
 }
 
 /// The dead letter of a failed job, or the job that replaced that dead letter in a redrive.

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::id::{LeaseGeneration, MessageId, Sequence};
 use crate::job::worker::Worker;
 use crate::job::{
-    AddMembers, ChildQuery, Declare, ExternalBatch, JobEdit, JobGroup, JobId, JobOptions, JobState, NewBatch,
-    NewCall, NewReport, NewSchedule, NewSignal, NewStep, OnParentFailure, Policy, RateLimit, Search,
-    SettingSet, Span,
+    AddMembers, ChildQuery, Declare, ExternalBatch, FollowedJob, JobEdit, JobGroup, JobId, JobOptions,
+    JobState, NewBatch, NewCall, NewReport, NewSchedule, NewSignal, NewStep, OnParentFailure, Policy,
+    RateLimit, Search, SettingSet, Span,
 };
 use crate::time::Timestamp;
 
@@ -51,6 +51,8 @@ pub enum JobCommand {
     FirstFlows(Vec<Range<JobId>>),
     /// Creates jobs that depend on each other. If any is refused, none is created.
     Flow(Vec<FlowJob>),
+    /// Waits for up to 20 s until one of up to 1,000 jobs, in any queues, has an event.
+    Follow(Vec<FollowedJob>, Span),
     /// Reads the batch with this ID.
     GetBatch(JobId),
     /// Lists the stored jobs of the flow with this ID, in creation order.
@@ -83,7 +85,7 @@ pub enum JobCommand {
     Redrive(Box<str>, Redrive),
     /// Lists a job's parents or children, or a page of them with their outputs.
     Related(Box<str>, JobId, Relation, Option<OutputPage>),
-    /// Stores the progress and log lines of a job's latest attempt.
+    /// Stores the progress, log lines and chunks of a job's latest attempt.
     Report(Box<str>, Box<NewReport>),
     /// Reads up to this many samples of any queue or group between two inclusive times, newest first.
     Samples(Box<str>, Timestamp, Timestamp, usize),

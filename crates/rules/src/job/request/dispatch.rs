@@ -50,6 +50,7 @@ impl Core {
             C::Find(queue, find) => transact(&|transaction| transaction.find(queue, find)),
             C::FirstFlows(ranges) => transact(&|transaction| transaction.first_flows(ranges)),
             C::Flow(jobs) => transact(&|transaction| transaction.send_flow(jobs)),
+            C::Follow(jobs, wait) => return self.follow_jobs(id, jobs, *wait, stamp),
             C::GetBatch(batch) => transact(&|transaction| transaction.show_batch(*batch)),
             C::GetFlow(flow) => transact(&|transaction| transaction.flow_members(*flow)),
             C::GetQueue(name) => self.get_job_queue(name, stamp),

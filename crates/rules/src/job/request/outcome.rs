@@ -9,7 +9,7 @@ use crate::evidence::Blocker;
 use crate::id::Sequence;
 use crate::job::statistics::Sample;
 use crate::job::{
-    ChildPage, Declared, GroupCounts, JobBatchView, JobId, JobQueueRow, JobReport, JobRow, JobState,
+    ChildPage, Declared, GroupCounts, JobBatchView, JobId, JobNews, JobQueueRow, JobReport, JobRow, JobState,
     MemberCounts, Members, Policy, RateLimit, ScheduleRow, Searched, Signalled, StepPage, StepStored,
 };
 use crate::queue::{DeliveryRow, LeaseRef, MessageContent, QueueView};
@@ -38,6 +38,8 @@ pub enum JobOutcome {
     Fetched(Vec<JobView>),
     /// The ID of a flow for each range that has one.
     Flows(Vec<Option<JobId>>),
+    /// The followed jobs that have news, by their position in the command.
+    Followed(Vec<(usize, JobNews)>),
     /// A page of jobs, and the cursor of the next page.
     Found(Vec<JobView>, Option<Sequence>),
     /// Groups, sorted by ID.
@@ -66,6 +68,8 @@ pub enum JobOutcome {
     Steps(Option<StepPage>),
     /// The result for each step that was to be stored.
     StepsStored(Vec<StepStored>),
+    /// As [`Self::Affected`], for a report of a job whose stream takes no more chunks.
+    StreamFull(Vec<JobId>),
     /// The longest wait of each group, if it is known.
     Waits(Vec<Option<Duration>>),
 }

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | Keys and limits | They follow from the job's state, so [`Transaction::save`] frees them. |
 //! | The next debounced job of its key | It may start. |
-//! | Callers that wait | They are woken, and the job is kept for them. |
+//! | Callers that wait, and viewers | They are woken, and the job is kept for them. |
 //! | Its schedule | It records the outcome. |
 //! | Dead-letter and `on_complete` queues | They receive a copy, unless it is deleted. |
 //! | Its `on_failure` queue | It receives a copy if the job failed, was cancelled or expired. |
@@ -156,6 +156,7 @@ impl Transaction<'_> {
             self.put(job.entry(kind), None);
         }
         self.erase_journals(job)?;
+        self.erase_streams(job);
         self.erase_step_index(job)?;
         if job.state() <= JobState::Active {
             self.announce(job, Some(JobState::Cancelled));

@@ -35,6 +35,7 @@ impl Transaction<'_> {
             copy.edit().caller.clone_from(&job.row.caller);
             self.copy_history(job, &mut copy)?;
             self.keep_journal(job, &mut copy)?;
+            self.keep_stream(job, &mut copy)?;
             self.tally(queue.queue, Tally::DeadLetter);
             let mut failed = job.clone();
             let successor = Successor { queue: name.into(), id: copy.row.id, redriven: false };
@@ -113,6 +114,7 @@ impl Transaction<'_> {
             retried: false,
             debounced_at: job.row.debounced.then_some(job.delivery.entered),
             journal: None,
+            stream: None,
         }));
         if let Some(output) = output {
             self.put(copy.entry("source"), Some(JobValue::Text(output.into())));

@@ -73,6 +73,7 @@ impl Transaction<'_> {
         let (mut copy, payload) = self.draft_copy(destination, job);
         self.copy_history(job, &mut copy)?;
         self.inherit_journal(job, &mut copy)?;
+        self.inherit_stream(job, &mut copy)?;
         copy.edit().caller.clone_from(&job.row.caller);
         copy.edit().wait_lists.clone_from(&job.row.wait_lists);
         let predecessor = failed.unwrap_or(job);
@@ -94,6 +95,7 @@ impl Transaction<'_> {
         };
         self.put(JobKey::history(copy.delivery.sequence), None);
         self.erase_journals(&copy)?;
+        self.erase_streams(&copy);
         let output = serde_json::json!({
             "message": format!("not redriven because it conflicts with job {} in queue {name}", refusal.existing),
             "reason": "redrive_conflict",

@@ -1,6 +1,6 @@
-//! Callers that wait for a job to finish. The command runs again when its job ends or its deadline passes.
+//! Callers that wait for a job to finish, or for the events of jobs. The command runs again then, or at its deadline.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use crate::apply::Step;
@@ -18,10 +18,17 @@ use crate::time::Timestamp;
 /// The most waits that are remembered after they have timed out.
 const LAPSED_MAX: usize = 100_000;
 
+/// What a caller waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::job) enum Interest {
+    End,
+    Events,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
-    by_call: BTreeMap<WaiterId, (QueueNumber, JobId)>,
-    by_job: BTreeSet<(QueueNumber, JobId, WaiterId)>,
+    by_call: BTreeMap<WaiterId, Vec<(QueueNumber, JobId)>>,
+    by_job: BTreeMap<(QueueNumber, JobId, WaiterId), Interest>,
     /// When a wait for a job last timed out. Its caller is about to wait again.
     lapsed: BTreeMap<(QueueNumber, JobId), Timestamp>,
     pruned_at: Timestamp,
@@ -32,13 +39,26 @@ impl Waiters {
         self.by_call.is_empty()
     }
 
+    fn on(
+        &self,
+        queue: QueueNumber,
+        ids: RangeInclusive<JobId>,
+    ) -> impl Iterator<Item = (WaiterId, Interest)> {
+        let range = (queue, *ids.start(), WaiterId(0))..=(queue, *ids.end(), WaiterId(u64::MAX));
+        self.by_job.range(range).map(|((.., call), interest)| (*call, *interest))
+    }
+
+    pub(in crate::job) fn is_followed(&self, queue: QueueNumber, id: JobId) -> bool {
+        self.on(queue, id..=id).any(|(_, interest)| interest == Interest::Events)
+    }
+
     /// Returns whether a caller waits for a job, or has just done so.
     pub(in crate::job) fn awaits(&self, queue: QueueNumber, id: JobId, now: Timestamp) -> bool {
-        self.by_job.range((queue, id, WaiterId(0))..=(queue, id, WaiterId(u64::MAX))).next().is_some()
+        self.on(queue, id..=id).next().is_some()
             || self.lapsed.get(&(queue, id)).is_some_and(|at| now.since(*at) < RESULT_KEPT_FOR.duration())
     }
 
-    fn note_lapsed(&mut self, queue: QueueNumber, id: JobId, now: Timestamp) {
+    pub(in crate::job) fn note_lapsed(&mut self, queue: QueueNumber, id: JobId, now: Timestamp) {
         if now.since(self.pruned_at) >= RESULT_KEPT_FOR.duration() {
             self.pruned_at = now;
             self.lapsed.retain(|_, at| now.since(*at) < RESULT_KEPT_FOR.duration());
@@ -60,8 +80,7 @@ impl Core {
         stamp: &Stamp,
     ) -> Step<Option<JobOutcome>> {
         self.end_job_wait(call);
-        check_span("wait", Some(wait), Span::ZERO, WAIT_MAX.into())?;
-        let deadline = self.tasks.calls.get(&call).map_or(stamp.now, |(_, at)| *at).plus(wait.duration());
+        let deadline = self.job_wait_deadline(call, wait, stamp)?;
         if deadline <= stamp.now {
             if let Some(queue) = self.number_of(name) {
                 self.jobs.waiters.note_lapsed(queue, id, stamp.now);
@@ -73,26 +92,49 @@ impl Core {
         let Some(job) = job.filter(|job| job.state() <= JobState::Active) else {
             return Ok(Some(JobOutcome::Done));
         };
+        self.begin_job_wait(call, vec![(job.queue.queue, id)], Interest::End, deadline).map(|()| None)
+    }
+
+    pub(in crate::job) fn job_wait_deadline(
+        &self,
+        call: WaiterId,
+        wait: Span,
+        stamp: &Stamp,
+    ) -> Step<Timestamp> {
+        check_span("wait", Some(wait), Span::ZERO, WAIT_MAX.into())?;
+        Ok(self.tasks.calls.get(&call).map_or(stamp.now, |(_, at)| *at).plus(wait.duration()))
+    }
+
+    pub(in crate::job) fn begin_job_wait(
+        &mut self,
+        call: WaiterId,
+        jobs: Vec<(QueueNumber, JobId)>,
+        interest: Interest,
+        until: Timestamp,
+    ) -> Step<()> {
         // Counted apart from long polls, so that callers cannot lock out the workers that they wait for.
         let (waiters, limit) = (&mut self.jobs.waiters, self.settings.waiters);
         if waiters.by_call.len() >= limit {
             return Err(Rejection::WaiterLimit { limit }.into());
         }
-        waiters.by_call.insert(call, (job.queue.queue, id));
-        waiters.by_job.insert((job.queue.queue, id, call));
-        self.tasks.add_at(Task::Call(call), deadline);
-        Ok(None)
+        waiters.by_job.extend(jobs.iter().map(|(queue, id)| ((*queue, *id, call), interest)));
+        waiters.by_call.insert(call, jobs);
+        self.tasks.add_at(Task::Call(call), until);
+        Ok(())
     }
 
     pub(in crate::job) fn end_job_wait(&mut self, call: WaiterId) {
-        if let Some((queue, id)) = self.jobs.waiters.by_call.remove(&call) {
-            self.jobs.waiters.by_job.remove(&(queue, id, call));
-            self.tasks.cancel_timer(Task::Call(call));
+        let Some(jobs) = self.jobs.waiters.by_call.remove(&call) else { return };
+        for (queue, id) in jobs {
+            // A client abandons a poll in order to add a job to it.
+            if self.jobs.waiters.by_job.remove(&(queue, id, call)) == Some(Interest::Events) {
+                self.jobs.waiters.note_lapsed(queue, id, self.environment.stamp);
+            }
         }
+        self.tasks.cancel_timer(Task::Call(call));
     }
 
     pub(in crate::job) fn wake_job_waiters(&mut self, queue: QueueNumber, ids: RangeInclusive<JobId>) {
-        let range = (queue, *ids.start(), WaiterId(0))..=(queue, *ids.end(), WaiterId(u64::MAX));
-        self.jobs.waiters.by_job.range(range).for_each(|(.., call)| self.tasks.add(Task::Call(*call)));
+        self.jobs.waiters.on(queue, ids).for_each(|(call, _)| self.tasks.add(Task::Call(call)));
     }
 }

@@ -86,6 +86,7 @@ impl Core {
                 self.edit_job_queue(number, |row| _ = row.deleted_batches.insert(id));
                 self.tasks.add(Task::Skipped(number));
             }
+            Tally::Changed(id) => self.wake_job_waiters(number, id..=id),
             Tally::CountedUntil(at) => self.tasks.add_at(Task::Rates(number), at),
             Tally::DeadLetter => self.note_dead_letter_queue(number),
             Tally::Delivered => counters.total_delivered += 1,

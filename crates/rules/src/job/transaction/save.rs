@@ -164,6 +164,9 @@ impl Transaction<'_> {
             let row = DeliveryRow { job: Some(Arc::clone(&new.row)), listed, turn, ..new.delivery.clone() };
             self.put_delivery(row.sequence, Some(row));
         }
+        if let Some(old) = old {
+            self.notify_viewers(old, new);
+        }
         self.recount_batch(old, new).map(|()| None)
     }
 

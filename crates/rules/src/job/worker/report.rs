@@ -8,10 +8,14 @@ use serde::{Deserialize, Serialize};
 use crate::apply::Step;
 use crate::evidence::truncated;
 use crate::id::LeaseGeneration;
-use crate::job::limits::{LOG_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, PROGRESS_BYTES_MAX};
+use crate::job::limits::{
+    LOG_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, PROGRESS_BYTES_MAX, STREAM_BYTES_MAX, STREAM_CHUNKS_MAX,
+};
 use crate::job::request::check::check_bytes;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{JobId, JobOutcome, JobQueueRow, JobState, JobValue};
+use crate::job::{JobId, JobOutcome, JobQueueRow, JobState, JobValue, NewChunk};
+use crate::outcome::Rejection;
+use crate::planted;
 use crate::queue::create::check_range;
 use crate::time::Timestamp;
 
@@ -30,6 +34,20 @@ pub struct NewReport {
     pub lines: Vec<Box<str>>,
     /// The number of lines that the worker has dropped since its last report.
     pub dropped: u64,
+    /// The chunks to append to the job's stream; at most 1,000. They need `number`.
+    pub chunks: Vec<NewChunk>,
+}
+
+impl NewReport {
+    fn has_only_chunks(&self) -> bool {
+        !self.chunks.is_empty() && self.progress.is_none() && self.lines.is_empty() && self.dropped == 0
+    }
+
+    fn of_full_stream() -> Self {
+        let limit = format!("{STREAM_CHUNKS_MAX} chunks or {} MiB", STREAM_BYTES_MAX >> 20);
+        let line = format!("the job's stream has reached its limit of {limit}, so later chunks are dropped");
+        Self { lines: vec![line.into()], ..Self::default() }
+    }
 }
 
 /// What the attempts of a job have reported.
@@ -91,30 +109,65 @@ fn shortened(line: &str) -> Box<str> {
 
 impl Transaction<'_> {
     pub(in crate::job) fn report(&mut self, name: &str, new: &NewReport) -> Step<JobOutcome> {
-        let is_active = self.store_report(self.core.job_queue(name)?, new)?;
+        let job = self.store_report(self.core.job_queue(name)?, new)?;
+        if self.core.space_exhausted && job.is_some() && !new.chunks.is_empty() {
+            return Err(Rejection::StorageFull.into());
+        }
         // An empty result tells the worker that its lease has ended.
-        Ok(JobOutcome::Affected(Vec::from_iter(is_active.then_some(new.id)), None))
+        let ids = job.iter().filter(|job| job.state() == JobState::Active).map(|job| job.row.id).collect();
+        let is_full = job.is_some_and(|job| job.has_full_stream());
+        Ok(if is_full { JobOutcome::StreamFull(ids) } else { JobOutcome::Affected(ids, None) })
     }
 
-    /// Returns whether the job is still active under the report's lease.
-    pub(in crate::job) fn store_report(&mut self, queue: &Arc<JobQueueRow>, new: &NewReport) -> Step<bool> {
+    /// Stores the report of a settlement. On a full disk it stores only a gap in the place of its chunks.
+    pub(in crate::job) fn store_last_report(
+        &mut self,
+        queue: &Arc<JobQueueRow>,
+        new: &NewReport,
+    ) -> Step<()> {
+        if !self.core.space_exhausted {
+            return self.store_report(queue, new).map(drop);
+        }
+        let Some(first) = new.chunks.first() else { return Ok(()) };
+        let chunks = vec![NewChunk { data: None, origin: first.origin.clone() }];
+        let gap = NewReport { progress: None, lines: Vec::new(), dropped: 0, chunks, ..*new };
+        self.store_report(queue, &gap).map(drop)
+    }
+
+    /// Returns the job as it is saved, or `None` if it takes no report under that lease.
+    fn store_report(&mut self, queue: &Arc<JobQueueRow>, new: &NewReport) -> Step<Option<Job>> {
         check_bytes("progress", new.progress.as_deref(), PROGRESS_BYTES_MAX)?;
         check_range("logs", new.lines.len(), 0, LOG_LINES_MAX)?;
+        new.check_chunks()?;
         let Some(job) = self.load_id(queue, new.id)?.filter(|job| self.takes_report(job, new.generation))
         else {
-            return Ok(false);
+            return Ok(None);
         };
         let mut report = self.report_of(&job)?.unwrap_or_default();
-        if new.number.is_none_or(|number| (new.generation, number) > report.last) {
-            // A release has taken its attempt off the count.
-            let attempt = job.delivery.delivery_count.max(report.lines.back().map_or(1, |line| line.attempt));
-            Arc::make_mut(&mut report).add(new, attempt, self.now);
-            let mut next = job.clone();
-            next.edit().report_bytes = report.size_bytes() as u32;
-            self.put(job.entry("report"), Some(JobValue::Report(report)));
-            self.replace(&job, &next)?;
+        let stream = job.row.stream.as_ref().filter(|_| !planted!(ChunksAppendedTwice));
+        let last = stream.map_or(report.last, |stream| stream.last_report.max(report.last));
+        if new.number.is_some_and(|number| (new.generation, number) <= last) {
+            return Ok(Some(job));
         }
-        Ok(job.state() == JobState::Active)
+        let mut next = job.clone();
+        self.append_chunks(&mut next, new)?;
+        if !new.has_only_chunks() {
+            self.extend_report(&mut next, &mut report, new);
+        }
+        if next.has_full_stream() && !job.has_full_stream() && !self.core.space_exhausted {
+            self.extend_report(&mut next, &mut report, &NewReport::of_full_stream());
+        }
+        self.replace(&job, &next).map(|()| Some(next))
+    }
+
+    /// Writes a job's progress and log. The caller saves the job.
+    fn extend_report(&mut self, job: &mut Job, report: &mut Arc<JobReport>, new: &NewReport) {
+        // A release has taken its attempt off the count.
+        let attempt = job.delivery.delivery_count.max(report.lines.back().map_or(1, |line| line.attempt));
+        Arc::make_mut(report).add(new, attempt, self.now);
+        job.edit().report_bytes = report.size_bytes() as u32;
+        job.edit().progress_digest = Some(report.progress_digest());
+        self.put(job.entry("report"), Some(JobValue::Report(Arc::clone(report))));
     }
 
     /// Returns whether a lease is the job's latest, and has not ended unless by an abort. A worker hears of that too late

@@ -114,6 +114,7 @@ pub(crate) fn job(queue: &str, view: &JobView) -> response::Job {
         batch_id: row.batch_place().map(|place| uuid(place.batch())),
         batch_counts: view.batch_counts.as_deref().copied().map(counts),
         caller: row.called_by().map(caller),
+        chunk_count: row.stream.as_ref().map(|stream| stream.chunks),
         settings: settings(&row.settings),
         message_id: delivery.message_id().to_string(),
         policy: variant(view.policy),

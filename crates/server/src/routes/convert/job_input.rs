@@ -109,6 +109,7 @@ pub(crate) fn report(job: &Parsed<'_>, body: &Parsed<'_>) -> NewReport {
         number: body.get("number").number(),
         progress: body.get("progress").boxed(),
         lines: body.get("logs").items().iter().filter_map(Parsed::boxed).collect(),
+        chunks: body.get("chunks").items().iter().map(super::job_stream::chunk).collect(),
         dropped: body.get("dropped_count").number().unwrap_or_default(),
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod batches;
 pub(crate) mod calls;
 pub(crate) mod combine;
 pub(crate) mod flows;
+pub(crate) mod follow;
 pub(crate) mod groups;
 pub(crate) mod queues;
 pub(crate) mod schedules;

@@ -12,7 +12,7 @@ use super::{DELETE, GET, Handler, Operation, PATCH, POST};
 use crate::operation::Mount::Environment;
 use crate::operation::Permission::{self, Combines, Consumes, Deploys, Downloads, Manages, Reads, Sends};
 use crate::routes::handlers::jobs::{
-    batches, calls, combine, flows, groups, queues, schedules, search, send, steps, work, workers,
+    batches, calls, combine, flows, follow, groups, queues, schedules, search, send, steps, work, workers,
 };
 use crate::routes::handlers::statistics;
 
@@ -33,6 +33,7 @@ pub(super) fn all() -> Vec<Operation> {
         stepping,
         calling,
         watching,
+        following,
         controlling,
         searching,
         flow_listings,
@@ -178,15 +179,26 @@ fn working() -> Vec<Operation> {
             .body("JobReleaseInput")
             .returns("JobsAffected"),
         on_queue("jobQueues/{job_queue}:report", "report_job", Consumes, handler!(work::report))
-            .named(JOBS, "jobQueues.report", "Store the progress and log lines of an active job")
+            .named(JOBS, "jobQueues.report", "Store the progress, log lines and chunks of an active job")
             .body("JobReportInput")
-            .returns("JobsAffected")
+            .returns("JobReported")
             .codes(&[StorageFull]),
         on_queue("jobQueues/{job_queue}:hold", "hold_job_queue", Consumes, handler!(queues::hold))
             .named(QUEUES, "jobQueues.hold", "Start no job until a given time")
             .description("It never shortens an earlier hold. Sends and active jobs continue.")
             .body("JobHoldInput")
             .returns("JobQueue"),
+    ]
+}
+
+fn following() -> Vec<Operation> {
+    vec![
+        Operation::new(POST, Environment, "jobs:follow", "follow_jobs", Reads, handler!(follow::follow))
+            .named(JOBS, "jobs.follow", "Wait for the next events of jobs")
+            .description("A response ends at about 1 MiB. Repeat it with the `id` of each job's last event.")
+            .body("JobFollowInput")
+            .returns("JobsFollowed")
+            .codes(&[MissingField]),
     ]
 }
 

@@ -89,7 +89,7 @@ pub(super) const DESTRUCTIVE: &[Call] = &[
 
 pub(super) const OTHERS: &[&str] = &[
     // Reads.
-    "jobQueues.find jobs.find queues.peek groups.peek topics.peek workers.watch",
+    "jobQueues.find jobs.find jobs.follow queues.peek groups.peek topics.peek workers.watch",
     // Creations.
     "backups.create deployments.create environments.create groups.create jobBatches.create jobQueues.create",
     "keys.create keys.import queues.create subscriptions.create topics.create triggers.create cache.set",

@@ -9,6 +9,8 @@ use millpond_test_stores::new_store;
 use millpond_test_wait::eventually_async;
 use serde_json::json;
 
+use super::steps::fenced;
+use super::streams::Viewer;
 use super::{Jobs, field};
 use crate::harness::{HOME, ManualClock, Server, refused};
 
@@ -93,4 +95,17 @@ async fn a_report_that_has_no_room_does_not_fail_its_settlement() {
         jobs.call_on("done", "complete", json!({ "jobs": [target] })).await.ok()["ids"],
         json!([job["id"]])
     );
+}
+
+#[tokio::test]
+async fn the_last_chunks_of_a_settlement_become_a_gap() {
+    let disk = MemoryDisk::default();
+    let jobs = on_disk(&disk).await;
+    let job = jobs.started_job().await;
+    set_exhausted(&jobs, &disk, true).await;
+    let report = json!({ "number": 1, "logs": ["line"], "chunks": [{ "data": 1 }, { "data": 2 }] });
+    let only_chunks = fenced(&job, json!({ "number": 1, "chunks": report["chunks"] }));
+    assert_eq!(jobs.call("report", only_chunks).await.refusal(), refused(507, "storage_full"));
+    jobs.end_run("release", &job, json!({ "report": report })).await;
+    assert_eq!(Viewer::of(&job["id"]).text(&jobs).await, json!(["dropped"]));
 }

@@ -35,6 +35,16 @@ pub(super) fn pick(object: &Value, names: &str) -> Value {
 }
 
 impl Jobs {
+    pub(super) async fn with_quota(bytes: u64) -> Self {
+        let (mut settings, store, clock) =
+            (EngineSettings::default(), new_store(), Arc::<ManualClock>::default());
+        settings.environment.core.bytes = bytes;
+        let engine = Engine::start_with_clock(settings, Arc::new(store.clone()), clock.clone());
+        let jobs = Self { server: Server::over(engine).await, clock, store };
+        jobs.create("q", json!({})).await;
+        jobs
+    }
+
     pub(super) async fn next_job(&self) -> Value {
         self.post_as_current("/v1/jobQueues/q:fetch", json!({})).await["jobs"][0].clone()
     }
@@ -270,12 +280,7 @@ async fn a_step_past_a_limit_is_refused_by_name() {
 
 #[tokio::test]
 async fn steps_count_towards_the_quota_until_their_job_is_deleted() {
-    let (mut settings, store, clock) =
-        (EngineSettings::default(), new_store(), Arc::<ManualClock>::default());
-    settings.environment.core.bytes = 10_000;
-    let engine = Engine::start_with_clock(settings, Arc::new(store.clone()), clock.clone());
-    let jobs = Jobs { server: Server::over(engine).await, clock, store };
-    jobs.create("q", json!({})).await;
+    let jobs = Jobs::with_quota(10_000).await;
     let job = jobs.started_job().await;
     let step = json!({ "name": "large", "result": "x".repeat(11_000) });
     assert_eq!(jobs.store_step(&job, step).await["outcome"], "stored");

@@ -54,6 +54,29 @@ fn each_environment_has_one_owner_and_is_served_through_every_server() {
 }
 
 #[test]
+fn a_viewer_follows_a_job_through_another_server_and_a_handover() {
+    let world = World::new();
+    let [owner, other] = start_pair(&world.launch);
+    post(&owner, "/v1/jobQueues?queue_id=chat", json!({}));
+    post(&owner, "/v1/jobQueues/chat:send", json!({"jobs": [{}]}));
+    let job = post(&owner, "/v1/jobQueues/chat:fetch", json!({}))["jobs"][0].take();
+    let mut request = json!({"jobs": [{"queue": "chat", "id": job["id"]}], "wait": "20s"});
+    let mut next_event = || {
+        let event = post(&other, "/v1/jobs:follow", request.clone())["jobs"][0]["events"][0].take();
+        request["jobs"][0]["after"] = event["id"].clone();
+        event
+    };
+    assert_eq!(next_event()["state"], "active");
+    let mut report = json!({"id": job["id"], "lease_generation": job["lease_generation"], "number": 1});
+    report["chunks"] = json!([{"data": "before"}, {"data": "after"}]);
+    post(&other, "/v1/jobQueues/chat:report", report);
+    assert_eq!(next_event()["data"], "before");
+    owner.stop();
+    settle([&other]);
+    assert_eq!(next_event()["data"], "after");
+}
+
+#[test]
 fn a_new_server_takes_its_share_with_the_leases_and_gives_it_back() {
     let world = World::new();
     let first = world.launch.start();

@@ -17,7 +17,7 @@ const READ_AHEAD: usize = PRUNED_MAX * JOBS_MAX;
 
 impl Transaction<'_> {
     /// Returns the job that took the payload of the send with this ID.
-    pub(super) fn merged_into(&mut self, queue: QueueNumber, id: JobId) -> Step<Option<JobId>> {
+    pub(in crate::job) fn merged_into(&mut self, queue: QueueNumber, id: JobId) -> Step<Option<JobId>> {
         let found = self.each([0, 1], |transaction, hours_ago| {
             let hour = transaction.merged_in(queue, hours_ago);
             let key = hour.with(&id.to_string());

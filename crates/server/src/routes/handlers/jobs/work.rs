@@ -7,7 +7,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::access::Scope;
 use millpond_api::job as request;
-use millpond_api::response::{self, JobsAffected, JobsCommitted, JobsFetched};
+use millpond_api::response::{self, JobReported, JobsAffected, JobsCommitted, JobsFetched};
 use millpond_api::shape::Parsed;
 use millpond_rules::job::{JobAction, JobStep};
 use millpond_rules::requests;
@@ -129,8 +129,9 @@ pub(crate) async fn report(
     let body = read(app, parts, body).await?;
     let body = request::REPORT.parse(&body)?;
     let report = job_input::report(&body, &body);
-    let ids = submit_in_place(app, target, requests::report_job(queue_of(target)?, report)).await?;
-    Ok(respond(&JobsAffected { ids: uuids(ids) }))
+    let (ids, is_full) =
+        submit_in_place(app, target, requests::report_job(queue_of(target)?, report)).await?;
+    Ok(respond(&JobReported { ids: uuids(ids), stream_full: is_full.then_some(true) }))
 }
 
 pub(crate) async fn cancel(

@@ -1,0 +1,160 @@
+//! Follows jobs: one long poll returns the events of many.
+//!
+//! The server keeps nothing about a viewer between polls. Its events are the difference between its cursor and the job.
+
+mod cursor;
+mod events;
+pub(super) mod line;
+mod successor;
+
+use std::sync::Arc;
+
+pub use cursor::FollowCursor;
+pub use line::Position;
+
+use self::events::Viewer;
+use self::line::Lines;
+use super::transaction::Transaction;
+use crate::apply::{Step, Stop};
+use crate::command::WaiterId;
+use crate::id::QueueNumber;
+use crate::job::limits::FOLLOWED_BYTES;
+use crate::job::request::check::check_count;
+use crate::job::settle::wait::Interest;
+use crate::job::{JobId, JobOutcome, JobState, Span, StreamItem, Suspension};
+use crate::stamp::{Stamp, mix};
+use crate::state::Core;
+use crate::time::Timestamp;
+
+/// A job of [`crate::JobCommand::Follow`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct FollowedJob {
+    /// Its queue.
+    pub queue: Box<str>,
+    /// Its ID.
+    pub id: JobId,
+    /// The text of the last event's [`FollowCursor`]. Default: the start.
+    pub after: Option<Box<str>>,
+}
+
+/// What a poll has found for one job.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum JobNews {
+    /// Its next events.
+    Events {
+        /// The events, each with the cursor that follows it.
+        events: Vec<(FollowCursor, JobEvent)>,
+        /// Whether none follows them.
+        is_done: bool,
+    },
+    /// `after` is not a cursor.
+    InvalidCursor,
+    /// There is no such job or queue.
+    Missing,
+}
+
+/// An event of a job.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum JobEvent {
+    /// The viewer's chunks are from another stream. This one follows from its start.
+    DiscardAll,
+    /// The next item of its stream.
+    Item(StreamItem),
+    /// Its place among the ready jobs.
+    Position(Position),
+    /// Its progress, as JSON.
+    Progress(Box<str>),
+    /// Its end.
+    Result {
+        /// Its final state.
+        state: JobState,
+        /// Its result or error, as JSON.
+        output: Option<Arc<str>>,
+        /// Why its worker could not store that.
+        output_error: Option<Box<str>>,
+    },
+    /// Its state, while it is unfinished.
+    State {
+        /// The state.
+        state: JobState,
+        /// The number of the attempt that runs or is next, from 1.
+        attempt: u32,
+        /// What it is suspended for.
+        waiting_for: Option<Suspension>,
+        /// When it becomes ready, if it is deferred.
+        start_at: Option<Timestamp>,
+    },
+}
+
+/// The result of looking at a poll's jobs once.
+#[derive(Default)]
+struct Poll {
+    news: Vec<(usize, JobNews)>,
+    /// The jobs that do the work of those that were named.
+    jobs: Vec<(QueueNumber, JobId)>,
+    lines: Lines,
+}
+
+impl Core {
+    /// Returns `None` if the caller has to wait.
+    pub(super) fn follow_jobs(
+        &mut self,
+        call: WaiterId,
+        jobs: &[FollowedJob],
+        wait: Span,
+        stamp: &Stamp,
+    ) -> Step<Option<JobOutcome>> {
+        check_count("jobs", jobs.len())?;
+        let deadline = self.job_wait_deadline(call, wait, stamp)?;
+        let poll = self.maintain(stamp, |transaction| transaction.poll(call, jobs));
+        // A job that ends while rows are read must still be kept for this caller.
+        if matches!(poll, Ok(_) | Err(Stop::Rejected(_))) {
+            self.end_job_wait(call);
+        }
+        let Poll { news, jobs, lines } = poll?;
+        let wake_at = lines.outdated_at().map_or(deadline, |at| at.min(deadline));
+        self.jobs.lines.merge(lines, stamp.now);
+        if news.is_empty() && stamp.now < deadline {
+            return self.begin_job_wait(call, jobs, Interest::Events, wake_at).map(|()| None);
+        }
+        jobs.iter().for_each(|(queue, id)| self.jobs.waiters.note_lapsed(*queue, *id, stamp.now));
+        Ok(Some(JobOutcome::Followed(news)))
+    }
+}
+
+impl Transaction<'_> {
+    fn poll(&mut self, call: WaiterId, jobs: &[FollowedJob]) -> Step<Poll> {
+        let mut poll = Poll::default();
+        let mut viewers = Vec::new();
+        self.each(jobs.iter().enumerate(), |transaction, (index, followed)| {
+            let Some(cursor) =
+                followed.after.as_deref().map_or(Some(FollowCursor::default()), FollowCursor::parse)
+            else {
+                poll.news.push((index, JobNews::InvalidCursor));
+                return Ok(());
+            };
+            match transaction.last_successor(&followed.queue, followed.id)? {
+                Some(job) => {
+                    poll.jobs.push((job.queue.queue, job.row.id));
+                    viewers.push((index, Viewer::new(job, cursor)));
+                }
+                None => poll.news.push((index, JobNews::Missing)),
+            }
+            Ok(())
+        })?;
+        poll.lines = self.lines_of(viewers.iter().map(|(_, viewer)| viewer.job()))?;
+        let behind = viewers.iter().filter(|(_, viewer)| viewer.is_behind()).count();
+        let share = FOLLOWED_BYTES / behind.max(1) as u64;
+        // One large chunk or output can exceed its share, so each poll starts at another job.
+        let first = mix(call.0) as usize % viewers.len().max(1);
+        viewers.rotate_left(first);
+        self.each(viewers, |transaction, (index, viewer)| {
+            if transaction.charge.returned < FOLLOWED_BYTES {
+                poll.news.extend(viewer.read(transaction, &poll.lines, share)?.map(|news| (index, news)));
+            }
+            Ok(())
+        })?;
+        poll.news.sort_by_key(|(index, _)| *index);
+        Ok(poll)
+    }
+}

@@ -1,0 +1,200 @@
+//! Produces the events of one job. Each carries the cursor after it, so a viewer can stop at any of them.
+
+use super::line::Lines;
+use super::{FollowCursor, JobEvent, JobNews};
+use crate::apply::Step;
+use crate::job::limits::CHUNK_OVERHEAD_BYTES;
+use crate::job::stream::{Offset, digest};
+use crate::job::transaction::{Job, Tally, Transaction};
+use crate::job::{JobReport, JobState};
+use crate::planted;
+use crate::queue::DeliveryState;
+use crate::stamp::mix;
+use crate::time::Timestamp;
+
+/// Returns the digest of a snapshot, which is never 0.
+pub(super) fn snapshot_digest(parts: &[u64]) -> u32 {
+    (parts.iter().fold(0, |sum, part| mix(sum ^ part)) as u32).max(1)
+}
+
+impl JobReport {
+    pub(in crate::job) fn progress_digest(&self) -> u32 {
+        self.progress.as_deref().map_or(0, |progress| snapshot_digest(&[digest(0, progress)]))
+    }
+}
+
+impl Job {
+    fn stream_end(&self) -> Offset {
+        self.row.stream.as_ref().map(|stream| stream.end).unwrap_or_default()
+    }
+
+    fn deferred_until(&self) -> Option<Timestamp> {
+        (self.delivery.state == DeliveryState::Delayed && !self.is_blocked()).then_some(self.row.start_at)
+    }
+
+    /// Returns the digest of its state event, or once it has finished of its result.
+    fn state_digest(&self) -> u32 {
+        let time =
+            if self.state() > JobState::Active { Some(self.delivery.due_at) } else { self.deferred_until() };
+        snapshot_digest(&[
+            digest(self.identity(), self.state().word()),
+            self.delivery.delivery_count.into(),
+            time.unwrap_or_default().as_millis().cast_unsigned(),
+            self.row.suspension(&self.delivery).map_or(0, |wait| digest(0, &wait.name)),
+        ])
+    }
+}
+
+impl Transaction<'_> {
+    /// Wakes a job's viewers, unless they would not see the change.
+    pub(in crate::job) fn notify_viewers(&mut self, old: &Job, new: Option<&Job>) {
+        let shown = |job: &Job| {
+            let end = (!planted!(ChunkDoesNotWake)).then(|| job.stream_end());
+            (job.state_digest(), job.is_due(), job.row.progress_digest, end)
+        };
+        if self.core.jobs.waiters.is_followed(old.queue.queue, old.row.id)
+            && new.map(shown) != Some(shown(old))
+        {
+            self.tally(old.queue.queue, Tally::Changed(old.row.id));
+        }
+    }
+}
+
+/// A viewer of a job, during one poll.
+pub(super) struct Viewer {
+    job: Job,
+    cursor: FollowCursor,
+    events: Vec<(FollowCursor, JobEvent)>,
+}
+
+impl Viewer {
+    pub(super) fn new(job: Job, cursor: FollowCursor) -> Self {
+        Self { job, cursor, events: Vec::new() }
+    }
+
+    pub(super) fn job(&self) -> &Job {
+        &self.job
+    }
+
+    pub(super) fn is_behind(&self) -> bool {
+        self.cursor.offset != self.job.stream_end()
+    }
+
+    fn is_done(&self) -> bool {
+        self.job.state() > JobState::Active
+            && self.cursor.state == self.job.state_digest()
+            && !self.is_behind()
+    }
+
+    /// Returns its next events, with about `share` bytes of the stream.
+    pub(super) fn read(
+        mut self,
+        transaction: &mut Transaction<'_>,
+        lines: &Lines,
+        share: u64,
+    ) -> Step<Option<JobNews>> {
+        if !self.is_done() {
+            match self.job.state() {
+                // A run starts before its chunks. Every other state follows them.
+                JobState::Active => self.add_state(),
+                JobState::Created | JobState::Retry => {}
+                _ => self.cursor.state = 0,
+            }
+            let progress = self.add_progress(transaction);
+            self.add_items(transaction, share).and(progress)?;
+            if self.job.state().is_queued() || !self.is_behind() {
+                self.add_end(transaction, lines)?;
+            }
+        }
+        let is_done = self.is_done();
+        Ok((is_done || !self.events.is_empty()).then_some(JobNews::Events { events: self.events, is_done }))
+    }
+
+    fn add(&mut self, event: JobEvent) {
+        self.events.push((self.cursor, event));
+    }
+
+    fn add_state(&mut self) {
+        let job = &self.job;
+        if self.cursor.state == job.state_digest() {
+            return;
+        }
+        self.cursor.state = job.state_digest();
+        self.cursor.position = 0;
+        self.add(JobEvent::State {
+            state: job.state(),
+            attempt: job.delivery.delivery_count.saturating_add(job.state().is_queued().into()),
+            waiting_for: job.row.suspension(&job.delivery).cloned(),
+            start_at: job.deferred_until(),
+        });
+    }
+
+    fn add_progress(&mut self, transaction: &mut Transaction<'_>) -> Step<()> {
+        if self.job.row.progress_digest.is_none_or(|stored| stored != 0 && stored != self.cursor.progress)
+            && let Some(report) = transaction.report_of(&self.job)?
+            && report.progress_digest() != self.cursor.progress
+            && let Some(progress) = &report.progress
+        {
+            transaction.charge.returned += progress.len() as u64;
+            self.cursor.progress = report.progress_digest();
+            self.add(JobEvent::Progress(progress.clone()));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the stream begins with the items that the viewer has had.
+    fn is_in_stream(&self, transaction: &mut Transaction<'_>) -> Step<bool> {
+        let offset = self.cursor.offset;
+        if offset == Offset::default() || !self.is_behind() {
+            return Ok(true);
+        }
+        let page = transaction.stream_page(&self.job, offset.page)?;
+        Ok(page.is_some_and(|page| {
+            page.start == offset
+                || page.entries().any(|(_, after)| after == offset)
+                || planted!(ForeignCursorAccepted)
+        }))
+    }
+
+    fn add_items(&mut self, transaction: &mut Transaction<'_>, share: u64) -> Step<()> {
+        if !self.is_in_stream(transaction)? {
+            self.cursor.offset = Offset::default();
+            self.add(JobEvent::DiscardAll);
+        }
+        let Some(stream) = self.job.row.stream.as_deref().filter(|_| self.is_behind()) else { return Ok(()) };
+        let from = self.cursor.offset;
+        let numbers = (from.page..stream.pages()).take(share.div_ceil(stream.page_bytes()) as usize + 1);
+        let pages =
+            transaction.each(numbers, |transaction, number| transaction.stream_page(&self.job, number))?;
+        let until = transaction.charge.returned + share;
+        for (item, after) in pages.iter().flatten().flat_map(|page| page.entries()).skip(from.item as usize) {
+            // An event also has its cursor.
+            transaction.charge.returned += item.size_bytes() + CHUNK_OVERHEAD_BYTES;
+            self.cursor.offset = after;
+            self.add(JobEvent::Item(item.clone()));
+            if transaction.charge.returned >= until {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the events that follow the items: the result, or else the state and position.
+    fn add_end(&mut self, transaction: &mut Transaction<'_>, lines: &Lines) -> Step<()> {
+        let state = self.job.state();
+        if state > JobState::Active {
+            let output = transaction.text(&self.job.entry("output"), self.job.row.output_bytes)?;
+            self.cursor.state = self.job.state_digest();
+            self.add(JobEvent::Result { state, output, output_error: self.job.row.output_error.clone() });
+            return Ok(());
+        }
+        self.add_state();
+        if let Some(position) =
+            lines.position_of(&self.job).filter(|new| new.digest() != self.cursor.position)
+        {
+            self.cursor.position = position.digest();
+            self.add(JobEvent::Position(position));
+        }
+        Ok(())
+    }
+}

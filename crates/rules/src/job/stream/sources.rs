@@ -1,0 +1,102 @@
+//! Decides which chunks stand. A source is discarded when the code that emitted it is about to run again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Appender, ChunkOrigin, ChunkSource, StreamItem};
+use crate::apply::Step;
+use crate::job::journal::STEP_BYTES;
+use crate::job::transaction::{Job, Transaction};
+use crate::job::{StepKind, StepRow};
+use crate::planted;
+
+impl ChunkOrigin {
+    pub(super) fn step_name(&self) -> Option<&str> {
+        if let Self::Step { name, .. } = self { Some(name) } else { None }
+    }
+}
+
+impl Job {
+    /// Returns about how much [`Transaction::begin_run`] reads.
+    pub(in crate::job) fn bytes_to_begin_run(&self) -> u64 {
+        let steps = u64::from(self.row.step_count()) * STEP_BYTES;
+        self.row.stream.as_ref().map_or(0, |stream| stream.source_bytes + stream.page_bytes() + steps)
+    }
+}
+
+impl Appender {
+    /// Returns the number of an origin's source in this run, which it adds if necessary.
+    pub(super) fn source_of(&mut self, origin: &ChunkOrigin) -> u32 {
+        let run = self.stream.run;
+        if let Some(known) = self.sources.iter().rfind(|source| source.run == run && source.origin == *origin)
+        {
+            return known.number;
+        }
+        if let ChunkOrigin::Step { name, occurrence, tries } = origin {
+            self.discard_tries((name, *occurrence), *tries);
+        }
+        self.stream.last_source += 1;
+        let number = self.stream.last_source;
+        Arc::make_mut(&mut self.sources).push(ChunkSource { number, run, origin: origin.clone() });
+        self.has_changed_sources = true;
+        number
+    }
+
+    fn discard_tries(&mut self, step: (&str, u32), before: u32) {
+        self.discard(|origin| match origin {
+            ChunkOrigin::After(_) => false,
+            ChunkOrigin::Step { name, occurrence, tries } => {
+                (&**name, *occurrence) == step && *tries < before && !planted!(EarlierTryKept)
+            }
+        });
+    }
+
+    fn discard(&mut self, is_outdated: impl Fn(&ChunkOrigin) -> bool) {
+        let outdated = self.sources.iter().filter(|source| is_outdated(&source.origin));
+        let sources: Vec<_> = outdated.map(|source| source.number).collect();
+        if !sources.is_empty() {
+            Arc::make_mut(&mut self.sources).retain(|source| !is_outdated(&source.origin));
+            self.has_changed_sources = true;
+            self.items.push(StreamItem::Discard { run: self.stream.run, sources });
+        }
+    }
+}
+
+impl Transaction<'_> {
+    /// Discards the chunks that a job which has just been leased will emit again. Returns the job as it is saved.
+    pub(in crate::job) fn begin_run(&mut self, job: Job) -> Step<Job> {
+        if job.row.stream.is_none() {
+            return Ok(job);
+        }
+        let steps = self.steps_of(&job);
+        let mut appender = self.open_stream(&job)?;
+        let steps = steps?;
+        let rows = steps.iter().map(|step| &step.row);
+        let replayed = rows.filter(|row| !row.superseded && !planted!(ReplayedChunksDiscarded));
+        let last_order = replayed.clone().filter_map(|row| row.order).max().unwrap_or(0);
+        let runs = replayed.filter(|row| row.kind == StepKind::Run);
+        let stored_tries: BTreeMap<_, _> =
+            runs.map(|row| ((&*row.name, row.occurrence), row.tries)).collect();
+        appender.stream.run = appender.stream.run.saturating_add(1);
+        appender.discard(|origin| match origin {
+            _ if planted!(DiscardMissed) => false,
+            ChunkOrigin::After(order) => *order >= last_order,
+            ChunkOrigin::Step { name, occurrence, tries } => {
+                stored_tries.get(&(&**name, *occurrence)).is_none_or(|stored| tries < stored)
+            }
+        });
+        let mut next = job.clone();
+        self.write_stream(&mut next, appender)?;
+        self.replace(&job, &next).map(|()| next)
+    }
+
+    /// Discards the chunks of a step's earlier tries, in case its latest has emitted none. The caller saves the job.
+    pub(in crate::job) fn discard_earlier_tries(&mut self, job: &mut Job, step: &StepRow) -> Step<()> {
+        if job.row.stream.is_none() {
+            return Ok(());
+        }
+        let mut appender = self.open_stream(job)?;
+        appender.discard_tries((&step.name, step.occurrence), step.tries);
+        self.write_stream(job, appender)
+    }
+}

@@ -1,0 +1,50 @@
+//! The long poll with which viewers follow jobs.
+
+use axum::body::Body;
+use axum::http::HeaderValue;
+use axum::http::header::CONNECTION;
+use axum::http::request::Parts;
+use axum::response::Response;
+use millpond_api::job::stream::FOLLOW;
+use millpond_api::response::JobsFollowed;
+use millpond_rules::job::Span;
+use millpond_rules::requests;
+
+use super::{read, submit};
+use crate::app::App;
+use crate::error::ApiError;
+use crate::http::extract::Target;
+use crate::request::Phases;
+use crate::routes::convert::{job_input, job_stream};
+use crate::routes::handlers::respond;
+
+pub(crate) async fn follow(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    // The body's memory is not held through the wait.
+    let (jobs, wait) = {
+        let body = read(app, parts, body).await?;
+        let body = FOLLOW.parse(&body)?;
+        let jobs: Vec<_> = body.get("jobs").items().iter().map(job_stream::followed).collect();
+        (jobs, job_input::span(body.get("wait")))
+    };
+    // Each wait holds a connection. Viewers must poll rather than lock out the workers.
+    let must_poll = wait.is_some() && app.observer.http.is_crowded();
+    let wait = wait.filter(|_| !must_poll).unwrap_or(Span::ZERO);
+    let mut shutdown = app.shutdown.clone();
+    Phases::may_wait(wait.duration());
+    let news = tokio::select! {
+        biased;
+        news = submit(app, target, requests::follow_jobs(jobs.clone(), wait)) => news?,
+        () = shutdown.draining(), if wait > Span::ZERO => Vec::new(),
+    };
+    let news = news.into_iter().map(|(index, news)| job_stream::news(index, &jobs[index], news));
+    let mut response = respond(&JobsFollowed { jobs: news.collect() });
+    if must_poll {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    Ok(response)
+}

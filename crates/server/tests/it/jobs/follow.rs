@@ -1,0 +1,129 @@
+//! The long poll for events, and the place in line. The clock stands still, so only an event can end a wait.
+
+use serde_json::{Value, json};
+
+use super::steps::{fenced, pick};
+use super::streams::Viewer;
+use super::{Jobs, field, millis};
+
+/// Returns the events with which a change ends a viewer's wait.
+async fn woken_by<T>(jobs: &Jobs, viewer: &mut Viewer, change: impl Future<Output = T>) -> Value {
+    let later = async {
+        jobs.status().await;
+        change.await
+    };
+    tokio::join!(biased; viewer.poll(jobs, "20s"), later).0["events"].clone()
+}
+
+async fn position(jobs: &Jobs, id: &Value) -> Value {
+    Viewer::of(id).poll(jobs, "0s").await["events"][1].clone()
+}
+
+#[tokio::test]
+async fn each_change_wakes_a_viewer_and_only_the_latest_snapshot_is_sent() {
+    let jobs = Jobs::with(json!({ "retry_delay": "60s" })).await;
+    let id = jobs.send(json!({})).await;
+    let mut viewer = Viewer::of(&id);
+    assert_eq!(field(&viewer.poll(&jobs, "20s").await["events"], "type"), json!(["state", "position"]));
+    assert_eq!(field(&woken_by(&jobs, &mut viewer, jobs.fetch()).await, "state"), json!(["active"]));
+    let job = jobs.get(&id).await;
+    let emit = jobs.emit(&job, 1, json!([{ "data": "a" }]));
+    assert_eq!(field(&woken_by(&jobs, &mut viewer, emit).await, "data"), json!(["a"]));
+    let report = |progress: u32| jobs.call("report", fenced(&job, json!({ "progress": progress })));
+    assert_eq!(field(&woken_by(&jobs, &mut viewer, report(1)).await, "progress"), json!([1]));
+    for progress in [2, 1] {
+        report(progress).await.ok();
+    }
+    assert_eq!(viewer.poll(&jobs, "0s").await, json!(null));
+    let retry = woken_by(&jobs, &mut viewer, jobs.settle("fail", &id)).await;
+    assert_eq!(
+        pick(&retry[0], "state attempt start_at"),
+        json!(["retry", 2, jobs.get(&id).await["start_at"]])
+    );
+    assert_eq!(woken_by(&jobs, &mut viewer, jobs.pass(20)).await, json!(null));
+    assert_eq!(woken_by(&jobs, &mut viewer, async { jobs.server.shutdown.drain() }).await, json!(null));
+}
+
+#[tokio::test]
+async fn an_error_concerns_one_job_and_a_cursor_reaches_no_other() {
+    let jobs = Jobs::with(json!({})).await;
+    let [secret, job] = [jobs.started_job().await, jobs.started_job().await];
+    jobs.emit(&secret, 1, json!([{ "data": "same" }, { "data": "secret" }])).await;
+    jobs.emit(&job, 1, json!([{ "data": "same" }, { "data": "own" }])).await;
+    let foreign = Viewer::of(&secret["id"]).poll(&jobs, "0s").await["events"][1]["id"].take();
+    let cases =
+        [("none", json!(null)), ("q", json!("x")), ("q", foreign), ("q", json!("0-ffffffff-ffffffff-0-0-0"))];
+    let request = cases.map(|(queue, after)| json!({ "queue": queue, "id": job["id"], "after": after }));
+    let news = jobs.follow(json!(request), "20s").await;
+    assert_eq!(field(&field(&news, "error"), "code"), json!(["job_not_found", "invalid_field", null, null]));
+    for index in [2, 3] {
+        assert_eq!(news[index]["events"][1]["all"], true);
+        assert_eq!(field(&news[index]["events"], "data"), json!([null, null, "same", "own"]));
+    }
+}
+
+#[tokio::test]
+async fn a_viewer_follows_a_supersession_and_a_debounce() {
+    let jobs = Jobs::with(json!({})).await;
+    let mut debounced = json!({ "singleton_key": "k", "debounce_delay": "0s" });
+    let mut viewer = Viewer::of(&jobs.send(debounced.clone()).await);
+    let first = jobs.next_job().await;
+    jobs.emit(&first, 1, json!([{ "data": "old" }])).await;
+    assert_eq!(viewer.text(&jobs).await, json!(["old"]));
+    jobs.send(debounced.clone()).await;
+    debounced["id"] = json!("00000000-0000-4000-8000-000000000001");
+    assert_eq!(jobs.try_send(debounced.clone()).await["reason"], "debounced");
+    jobs.end_run("fail", &first, json!({})).await;
+    jobs.emit(&jobs.next_job().await, 1, json!([{ "data": "new" }])).await;
+    for mut viewer in [viewer, Viewer::of(&debounced["id"])] {
+        assert_eq!(viewer.text(&jobs).await, json!(["new"]));
+    }
+}
+
+#[tokio::test]
+async fn a_job_outlasts_its_delete_after_between_two_polls() {
+    let jobs = Jobs::with(json!({ "delete_after": "0.001s" })).await;
+    let job = jobs.started_job().await;
+    let mut viewer = Viewer::of(&job["id"]);
+    viewer.poll(&jobs, "0s").await;
+    jobs.end_run("complete", &job, json!({})).await;
+    jobs.pass(9).await;
+    assert_eq!(viewer.poll(&jobs, "0s").await["done"], true);
+}
+
+#[tokio::test]
+async fn the_place_in_line_is_the_order_of_a_fetch() {
+    for fair in [false, true] {
+        let jobs = Jobs::with(json!({ "fair": fair })).await;
+        let mut ids = Vec::new();
+        for (group, priority) in [("b", 0), ("b", 0), ("b", 0), ("a", 0), ("a", 0), ("b", 1)] {
+            ids.push(
+                jobs.send(json!({ "data": ids.len(), "group": { "id": group }, "priority": priority })).await,
+            );
+        }
+        let mut line = [None; 6];
+        for (index, id) in ids.iter().enumerate() {
+            let position = position(&jobs, id).await;
+            assert_eq!(position["estimated"] == true, fair);
+            line[position["ahead"].as_u64().expect("a count") as usize] = Some(index);
+        }
+        assert_eq!(jobs.fetch().await, json!(line));
+    }
+}
+
+#[tokio::test]
+async fn the_place_is_bounded_and_has_a_start_time_while_the_queue_moves() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.call("send", json!({ "jobs": vec![json!({}); 1_000] })).await.ok();
+    let id = jobs.send(json!({})).await;
+    let mut viewer = Viewer::of(&id);
+    viewer.poll(&jobs, "0s").await;
+    assert_eq!(pick(&viewer.events[1], "ahead capped start_time"), json!([1_000, true, null]));
+    jobs.fetch().await;
+    let moved = woken_by(&jobs, &mut viewer, jobs.pass(1)).await[0].clone();
+    assert_eq!(pick(&moved, "ahead capped"), json!([900, null]));
+    assert_eq!(millis(&moved["start_time"]) - millis(&jobs.get(&id).await["create_time"]), 10_010);
+    jobs.server.post("/v1/queues/q:pause", json!({})).await.ok();
+    jobs.pass(1).await;
+    assert_eq!(pick(&position(&jobs, &id).await, "ahead start_time"), json!([900, null]));
+}
