@@ -37,6 +37,8 @@ function morph(old, fresh) {
     old.nodeValue = fresh.nodeValue
     return
   }
+  // A stream's content comes from its own requests.
+  if (old.id === 'stream') return
   for (const name of new Set([...old.getAttributeNames(), ...fresh.getAttributeNames()])) {
     const value = fresh.getAttribute(name)
     if (name === 'open' || value === old.getAttribute(name)) continue
@@ -64,6 +66,7 @@ async function refresh(page) {
   if (getSelection()?.isCollapsed === false || page.querySelector('.selection :checked')) return
   const focused = document.activeElement
   morph(page, fresh)
+  document.dispatchEvent(new Event('refreshed'))
   // Moving a row blurs it.
   if (focused instanceof HTMLElement && focused !== document.activeElement) {
     const target = focused.isConnected ? focused : document.getElementById('main')
@@ -79,6 +82,10 @@ function shareZone() {
   return true
 }
 
+function isLive() {
+  return !document.hidden && find('#live')?.ariaPressed === 'true'
+}
+
 function startRefreshing() {
   const hasOtherZone = shareZone()
   const [page, toggle, stale] = ['page', 'live', 'stale'].map(id => document.getElementById(id))
@@ -90,7 +97,7 @@ function startRefreshing() {
     toggle.ariaPressed = preference(() => sessionStorage, 'live', String(toggle.ariaPressed !== 'true')) ?? null
   })
   const tick = async () => {
-    if (!document.hidden && toggle.ariaPressed === 'true') {
+    if (isLive()) {
       stale.hidden = await refresh(page).then(() => true, () => false)
     }
     setTimeout(tick, interval)

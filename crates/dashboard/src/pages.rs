@@ -12,6 +12,7 @@ mod message;
 mod messages;
 mod overview;
 mod search;
+mod stream;
 
 use axum::response::{IntoResponse, Redirect, Response};
 use futures_util::future::try_join_all;
@@ -80,6 +81,7 @@ async fn of_resource(visit: &Visit, segments: &[&str]) -> Result<Response> {
         (Resource::Queue(queue), ["jobs", job, part @ ("data" | "output")]) => {
             return message::download_job(visit, queue, job, part).await;
         }
+        (Resource::Queue(queue), ["jobs", job, "stream"]) => return stream::poll(visit, queue, job).await,
         _ => {}
     }
     let summary = resource.summary(&visit.api).await?;

@@ -41,7 +41,11 @@ const ASSETS: [(&str, &str, &str); 3] = [
         "text/css; charset=utf-8",
         concat!(include_str!("../assets/dashboard.css"), include_str!("../assets/timeline.css")),
     ),
-    ("dashboard.js", "text/javascript; charset=utf-8", include_str!("../assets/dashboard.js")),
+    (
+        "dashboard.js",
+        "text/javascript; charset=utf-8",
+        concat!(include_str!("../assets/dashboard.js"), include_str!("../assets/stream.js")),
+    ),
     ("icon.svg", "image/svg+xml", include_str!("../assets/icon.svg")),
 ];
 

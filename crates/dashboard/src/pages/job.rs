@@ -9,9 +9,10 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::flow::Flow;
+use super::stream;
 use crate::actions::EDITED_BYTES_MAX;
 use crate::error::{Result, optional};
-use crate::job::{abandoned, describe, describe_member};
+use crate::job::{abandoned, describe, describe_member, status_of};
 use crate::json::for_template;
 use crate::payload::{Payload, Shown};
 use crate::resource::id;
@@ -42,6 +43,10 @@ pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value>
     let steps = timeline::read_steps(&visit.api, &path).await?;
     data["has_steps"] = (!steps.is_empty()).into();
     data["timeline"] = timeline::draw(&visit.api, &item, &steps, visit.query.get("steps") == "all").await;
+    if status_of(&item) == "ready" {
+        // In a rolling deploy, the owner can be a server without streams. The rest of the page must still open.
+        data["position"] = stream::position(visit, queue, &item.id.to_string()).await.unwrap_or_default();
+    }
     if item.worker.is_some() {
         data["abandoned"] = json!(abandoned(&visit.api, queue).await?);
     }
