@@ -77,6 +77,11 @@ impl Common {
     pub(crate) fn client(&self) -> Outcome<Client> {
         self.connection.client(&self.trust)
     }
+
+    /// Returns a client in a queue's environment, for requests that name the queue only by its ID.
+    pub(crate) fn client_for(&self, queue: &str) -> Outcome<Client> {
+        self.connection.for_queue(queue).client(&self.trust)
+    }
 }
 
 /// The page size for lists.

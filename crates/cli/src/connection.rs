@@ -35,6 +35,12 @@ impl Connection {
         self.environment.as_deref()
     }
 
+    /// Selects the environment of a queue that is given by its full name.
+    pub(crate) fn for_queue(&self, queue: &str) -> Self {
+        let environment = queue.rsplitn(3, '/').nth(2).or(self.environment());
+        Self { server: self.server.clone(), environment: environment.map(str::to_owned) }
+    }
+
     pub(crate) fn client(&self, trust: &Trust) -> Outcome<Client> {
         let mut builder = Client::builder(&self.server);
         if let Some(name) = &self.environment {

@@ -74,6 +74,7 @@ millpond job list --flow FLOW_ID
 millpond job parents reports JOB
 millpond job show reports JOB
 millpond job show JOB
+millpond job follow reports JOB
 millpond job update reports JOB --priority 10
 millpond job fetch reports --max 10 --wait 20s
 millpond job complete reports JOB@1048577 --output '{"pages": 12}'

@@ -20,8 +20,8 @@ pub(crate) enum Exit {
     WrongUsage = 2,
     /// The server is unreachable or temporarily unavailable.
     Unreachable = 3,
-    /// With `work --drain` or `job work --drain`, the command failed at least once. With `job send --wait`, the job
-    /// failed or was cancelled.
+    /// With `work --drain` or `job work --drain`, the command failed at least once. With `job send --wait` or
+    /// `job follow`, the job failed or was cancelled.
     CommandFailed = 4,
     /// Interrupted before completion.
     Interrupted = 130,

@@ -47,6 +47,11 @@ pub(crate) fn print(text: &str) -> Outcome<()> {
     write_stdout((safe_lines(text) + "\n").as_bytes())
 }
 
+/// Like [`print()`], without the newline.
+pub(crate) fn print_part(text: &str) -> Outcome<()> {
+    write_stdout(safe_lines(text).as_bytes())
+}
+
 /// Prints bytes unchanged, unless stdout is a terminal.
 pub(crate) fn print_bytes(bytes: &[u8]) -> Outcome<()> {
     if io::stdout().is_terminal() {

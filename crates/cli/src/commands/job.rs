@@ -7,6 +7,7 @@ mod change;
 pub(super) mod failure;
 pub(super) mod fetch;
 mod flow;
+mod follow;
 pub(super) mod id;
 pub(super) mod input;
 mod list;
@@ -44,6 +45,8 @@ pub(crate) enum JobCommand {
     Fetch(fetch::Fetch),
     /// Atomically send jobs that depend on each other
     Flow(flow::Flow),
+    /// Print a job's stream, state and progress live, until it ends
+    Follow(follow::Follow),
     /// List the jobs of a queue, a flow or all queues without fetching them
     List(list::List),
     /// List the parents of a job in a flow, with their outputs
@@ -88,6 +91,7 @@ impl JobCommand {
             JobCommand::Fail(command) => run(command.run()),
             JobCommand::Fetch(command) => run(command.run()),
             JobCommand::Flow(command) => run(command.run()),
+            JobCommand::Follow(command) => run(command.run()),
             JobCommand::List(command) => run(command.run()),
             JobCommand::Parents(command) => run(command.run()),
             JobCommand::Publish(command) => run(command.run()),

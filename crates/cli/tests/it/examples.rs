@@ -200,6 +200,8 @@ fn fill_in_job(server: &Server, line: &str) -> String {
     }
     if line.contains("job resume") {
         server.run(&["job", "cancel", "reports", id]).done();
+    } else if line.contains("job follow") {
+        server.run(&["job", "complete", "reports", id, "--include-queued"]).done();
     } else if line.contains("job retry") || line.contains("dead retry") {
         server.run(&["job", "fail", "reports", id, "--terminal"]).done();
     }

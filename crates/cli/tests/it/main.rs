@@ -26,6 +26,7 @@ mod job_groups;
 mod job_lookups;
 mod job_names;
 mod job_options;
+mod job_streams;
 mod job_transfers;
 mod job_workers;
 mod jobs;

@@ -4,6 +4,9 @@ use millpond_client::{Error, ErrorCode};
 
 use crate::exit::Failure;
 
+pub(super) const MISSING_JOB_ADVICE: &str =
+    "check the queue and ID; the job may have been deleted or have expired";
+
 /// Like [`Failure::call`], with advice that names the job commands.
 pub(crate) fn failed(what: &str, error: &Error) -> Failure {
     let failure = Failure::call(what, error);
@@ -18,7 +21,7 @@ fn failure_advice(error: &Error) -> Option<&'static str> {
         ErrorCode::JobConflict => {
             "inspect the other job with `millpond job show`; let it finish, or cancel it"
         }
-        ErrorCode::JobNotFound => "check the queue and ID; the job may have been deleted or have expired",
+        ErrorCode::JobNotFound => MISSING_JOB_ADVICE,
         ErrorCode::QueueAlreadyExists => "change it with `millpond job-queue update`, or choose another ID",
         ErrorCode::QueueNotFound => {
             "list job queues with `millpond job-queue list`, create one with `millpond job-queue create QUEUE`, or select another --environment"

@@ -77,6 +77,7 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference], jour
         ("lease", job.lease_generation.map(|_| lease(job)).unwrap_or_default()),
         ("progress", json(job.progress.as_deref())),
         ("steps", job.step_count.map(|count| count.to_string()).unwrap_or_default()),
+        ("chunks", job.chunk_count.map(|count| count.to_string()).unwrap_or_default()),
         ("waiting for", job.waiting_for.as_ref().map(waiting_for).unwrap_or_default()),
         ("called by", caller.unwrap_or_default()),
         ("priority", job.priority.to_string()),

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use millpond_client::MessageState;
-use millpond_client::jobs::{Job, JobQueueStatus, JobState, StepKind};
+use millpond_client::jobs::{Job, JobQueueStatus, JobState, JobWait, StepKind};
 
 /// The names into which the API's `created` and `retry` are divided.
 pub(super) const QUEUED: [&str; 4] = ["ready", "waiting", "deferred", "blocked"];
@@ -27,10 +27,17 @@ pub(crate) fn name(job: &Job) -> &str {
 /// Returns a job's state for a table, with what it waits for.
 pub(super) fn cell(job: &Job) -> String {
     match &job.waiting_for {
-        Some(wait) if wait.kind == StepKind::Wait => format!("{} (signal {:?})", name(job), wait.name),
-        Some(wait) if wait.kind == StepKind::Run => format!("{} (retry of step {:?})", name(job), wait.name),
-        Some(wait) => format!("{} ({} {:?})", name(job), wait.kind, wait.name),
+        Some(wait) => format!("{} ({})", name(job), awaited(wait)),
         None => name(job).to_owned(),
+    }
+}
+
+/// Describes what a suspended job waits for.
+pub(super) fn awaited(wait: &JobWait) -> String {
+    match &wait.kind {
+        StepKind::Wait => format!("signal {:?}", wait.name),
+        StepKind::Run => format!("retry of step {:?}", wait.name),
+        kind => format!("{kind} {:?}", wait.name),
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use millpond_client::Error;
 use millpond_client::jobs::{Job, JobState, Jobs, RefusalReason, SentJob};
 use serde::Serialize;
+use serde_json::value::RawValue;
 
 use super::failure::failed;
 use super::survivor;
@@ -58,25 +59,36 @@ pub(super) async fn result(
     format: Format,
 ) -> Outcome {
     let job = follow(jobs, queue, awaited_id(sent).unwrap_or(&sent.id), timeout).await?;
-    let id = &job.id;
     let printed = match &job.output {
         _ if format.json => print_json(&Awaited { sent, job: &job }),
         Some(output) if job.state == JobState::Completed => print_json(output),
         _ => Ok(()),
     };
+    check(queue, &job.id, Some(&job.state), job.output, job.output_error)?;
+    printed.map(|()| Exit::Done)
+}
+
+/// Fails unless a job completed and its output was stored. Without a final `state`, the wait has timed out.
+pub(super) fn check(
+    queue: &str,
+    id: &str,
+    state: Option<&JobState>,
+    output: Option<Box<RawValue>>,
+    output_error: Option<String>,
+) -> Outcome<()> {
     let failure = |exit, why| Failure::new(exit, format!("job {id} has not completed"), why);
-    let failure = match job.state {
-        JobState::Completed => match job.output_error {
-            None => return printed.map(|()| Exit::Done),
+    let failure = match state {
+        Some(JobState::Completed) => match output_error {
+            None => return Ok(()),
             Some(why) => {
                 Failure::new(Exit::Refused, format!("job {id} completed, but its output was not stored"), why)
             }
         },
-        JobState::Failed => {
-            failure(Exit::CommandFailed, "it failed").detail(job.output.map(|error| error.to_string()))
+        Some(JobState::Failed) => {
+            failure(Exit::CommandFailed, "it failed").detail(output.map(|error| error.to_string()))
         }
-        JobState::Cancelled => {
-            failure(Exit::CommandFailed, "it was cancelled").detail(job.output.map(|cause| cause.to_string()))
+        Some(JobState::Cancelled) => {
+            failure(Exit::CommandFailed, "it was cancelled").detail(output.map(|cause| cause.to_string()))
         }
         _ => failure(Exit::Refused, "the wait timed out, and the job may still run"),
     };
