@@ -48,6 +48,34 @@ urlpatterns = [path("answers/<id>/events", lambda request, id: shout.job(id).eve
 asgi = get_asgi_application()
 wsgi = get_wsgi_application()
 """
+DJANGO_WITH_DATABASES = f"""{DJANGO}
+from asgiref.sync import sync_to_async
+from django.db import connections, transaction
+from django.http import HttpResponse
+
+for alias in ("default", "atomic"):
+    settings.DATABASES[alias] = dict(ENGINE="django.db.backends.sqlite3", NAME=alias + ".db")
+used = []
+
+def query():
+    connections["default"].cursor().execute("select 1")
+    transaction.atomic("atomic").__enter__()
+    used[:] = connections.all()
+
+@transaction.atomic
+def sync_view(request, id):
+    query()
+    return shout.job(id).events_response(request)
+
+async def async_view(request, id):
+    await sync_to_async(query)()
+    return await shout.job(id).aevents_response(request)
+
+def open_aliases(request):
+    return HttpResponse(each.alias for each in used if each.connection and not each.closed_in_transaction)
+
+urlpatterns = [path("sync/<id>", sync_view), path("async/<id>", async_view), path("open", open_aliases)]
+"""
 
 
 def shown(events):
@@ -58,6 +86,16 @@ def shown(events):
         elif event.type == "discard":
             chunks = [chunk for chunk in chunks if not event.covers(chunk)]
     return [chunk.data for chunk in chunks]
+
+
+def serve(source, site, proxy, spawn):
+    Path("web.py").write_text(source)
+    Path("tasks.py").write_text(f"import millpond\nshout = millpond.Millpond(url={proxy.url!r}).job_queue('q')")
+    port = free_port()
+    interface = "wsgi" if site == "wsgi" else "asgi3"
+    spawn(sys.executable, "-m", "uvicorn", f"web:{site}", "--port", str(port), "--interface", interface)
+    eventually(lambda: listens(port))
+    return f"http://127.0.0.1:{port}"
 
 
 def send(app, task, *args):
@@ -235,20 +273,15 @@ def test_a_busy_job_is_polled_apart_and_polls_end_with_their_viewers(app, proxy,
 @pytest.mark.parametrize("site", ["api", "asgi", "wsgi"])
 def test_a_browser_gets_server_sent_events(site, app, proxy, spawn):
     [fastapi] = [block for block in blocks("docs/guides/follow-a-job.md") if block.startswith("# web.py\n")]
-    Path("web.py").write_text(fastapi if site == "api" else DJANGO)
-    Path("tasks.py").write_text(f"import millpond\nshout = millpond.Millpond(url={proxy.url!r}).job_queue('q')")
-    port = free_port()
-    interface = "wsgi" if site == "wsgi" else "asgi3"
-    spawn(sys.executable, "-m", "uvicorn", f"web:{site}", "--port", str(port), "--interface", interface)
+    url = serve(fastapi if site == "api" else DJANGO, site, proxy, spawn)
     queue = app.job_queue("q")
     queue.send(1)
     [job] = queue.fetch(1)
-    eventually(lambda: listens(port))
 
     def get(after="", id=job.id):
         headers = {"Last-Event-ID": after, "Accept-Encoding": "gzip"}
         try:
-            return urlopen(Request(f"http://127.0.0.1:{port}/answers/{id}/events", headers=headers), timeout=WAIT)
+            return urlopen(Request(f"{url}/answers/{id}/events", headers=headers), timeout=WAIT)
         except HTTPError as refusal:
             return refusal
 
@@ -275,3 +308,14 @@ def test_a_browser_gets_server_sent_events(site, app, proxy, spawn):
         assert "startAt" in next_event(response)
     responses = [get(result["id"]), get("not an id"), get("?"), get(id="00000000-0000-4000-8000-000000000001")]
     assert [response.status for response in responses] == [204, 400, 400, 404]
+
+
+@pytest.mark.parametrize("site", ["asgi", "wsgi"])
+def test_a_django_viewer_holds_a_database_connection_only_in_an_atomic_block(site, app, proxy, spawn):
+    url = serve(DJANGO_WITH_DATABASES, site, proxy, spawn)
+    id = app.job_queue("q").send(1).id
+    for view in ("sync", "async"):
+        with urlopen(f"{url}/{view}/{id}", timeout=WAIT) as response:
+            assert response.readline().startswith(b"retry")
+            with urlopen(f"{url}/open", timeout=WAIT) as aliases:
+                assert aliases.read() == b"atomic"

@@ -38,12 +38,16 @@ def events_response(client: Client, queue: str, id: str, request: Any) -> Operat
         return empty(204)
     # Django reads the whole of an iterator that does not suit its server before it sends anything.
     is_asgi = hasattr(request, "scope")
-    return streaming(_abody(viewer, first) if is_asgi else _body(viewer, first), headers=_HEADERS)
+    return streaming((_abody if is_asgi else _body)(request, viewer, first), headers=_HEADERS)
+
+
+def _is_django(request: object) -> bool:
+    return hasattr(request, "META")
 
 
 def _response_classes(request: object) -> tuple[Any, Any]:
     """Returns the constructors of a response with only a status, and of a streaming one."""
-    if hasattr(request, "META"):
+    if _is_django(request):
         django = importlib.import_module("django.http")
         return lambda status: django.HttpResponse(status=status, headers=_UNCACHED), django.StreamingHttpResponse
     if any(base.__module__ == "starlette.requests" for base in type(request).__mro__):
@@ -52,14 +56,26 @@ def _response_classes(request: object) -> tuple[Any, Any]:
     raise invalid_field("request", request, "a request of Django, Starlette or FastAPI")
 
 
-def _body(viewer: Viewer, first: list[Wire]) -> Iterator[bytes]:
+def _close_django_connections() -> None:
+    """Django would hold them until the response ends. A body starts after the middleware and `ATOMIC_REQUESTS`."""
+    for connection in importlib.import_module("django.db").connections.all(initialized_only=True):
+        if not connection.in_atomic_block:
+            connection.close()
+
+
+def _body(request: object, viewer: Viewer, first: list[Wire]) -> Iterator[bytes]:
+    if _is_django(request):
+        _close_django_connections()
     yield _RECONNECT_DELAY + _messages(first)
     with _ending_at_refusal():
         while not viewer.is_done:
             yield _messages(run(viewer.read()))
 
 
-async def _abody(viewer: Viewer, first: list[Wire]) -> AsyncIterator[bytes]:
+async def _abody(request: object, viewer: Viewer, first: list[Wire]) -> AsyncIterator[bytes]:
+    if _is_django(request):
+        # They belong to the thread that runs the request's synchronous code.
+        await importlib.import_module("asgiref.sync").sync_to_async(_close_django_connections)()
     yield _RECONNECT_DELAY + _messages(first)
     with _ending_at_refusal():
         while not viewer.is_done:
