@@ -142,3 +142,24 @@ words! {
     /// The action by which another client ended a worker's lease.
     AbortReason { Cancelled = "cancelled", Deleted = "deleted", Failed = "failed", Released = "released" }
 }
+
+words! {
+    /// The type of a job's event.
+    JobEventType {
+        State = "state",
+        Position = "position",
+        Progress = "progress",
+        Chunk = "chunk",
+        Discard = "discard",
+        Gap = "gap",
+        Result = "result",
+    }
+}
+
+words! {
+    /// Why chunks were not stored.
+    GapReason {
+        Dropped = "dropped",
+        Limit = "limit",
+    }
+}

@@ -131,3 +131,29 @@ pub const TASK_RETRY_DELAY: Span = Span::seconds(1);
 pub const TASK_RETRY_DELAY_MAX: Span = Span::seconds(3600);
 /// The default `heartbeat` of tasks.
 pub const TASK_HEARTBEAT: Span = Span::seconds(30);
+/// The largest chunk of a stream.
+pub const CHUNK_BYTES_MAX: usize = 64 << 10;
+/// The most chunks in one report.
+pub const CHUNKS_PER_REPORT_MAX: usize = 1_000;
+/// What an item of a stream adds to quotas besides its value and its step's name.
+pub const CHUNK_OVERHEAD_BYTES: u64 = 64;
+/// The most chunks and gaps in a stream.
+pub const STREAM_CHUNKS_MAX: u32 = 100_000;
+/// The largest size of a stream's values and step names.
+pub const STREAM_BYTES_MAX: u64 = 8 << 20;
+/// The most sources that a stream keeps. A handler has one for each step, and one between any two.
+pub const STREAM_SOURCES_MAX: usize = 4 * JOURNAL_STEPS_MAX as usize;
+/// The size at which a page of a stream ends, and so the most that an append rewrites.
+pub const STREAM_PAGE_BYTES: u64 = 2 << 10;
+/// The size of events at which a poll ends.
+pub const FOLLOWED_BYTES: u64 = 1 << 20;
+/// The most replacements through which a viewer follows a job.
+pub const SUCCESSORS_MAX: usize = 100;
+/// The most jobs that are counted ahead of a ready one.
+pub const AHEAD_MAX: usize = 1_000;
+/// The number of jobs in lanes after which that count is an estimate.
+pub const LANE_JOBS_COUNTED_MAX: usize = 4 * AHEAD_MAX;
+/// The interval at which that count is repeated.
+pub const POSITION_INTERVAL: Duration = Duration::from_secs(1);
+/// The period whose starts give the estimated start of a ready job.
+pub const START_RATE_WINDOW: Duration = Duration::from_secs(300);
