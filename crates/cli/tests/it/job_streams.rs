@@ -97,6 +97,6 @@ fn each_end_has_its_exit_code() {
     let elsewhere = "--environment=orgs/a/projects/b/envs/c";
     server.run(&["job", "follow", queue["name"].as_str().unwrap(), &id, elsewhere]).failed(4);
 
-    server.run(&["job", "delete", QUEUE, &id]).done();
+    server.run(&["job", "delete", QUEUE, &id, "--yes"]).done();
     assert!(follow(&server, &id, &[]).failed(1).contains("may have been deleted"));
 }
