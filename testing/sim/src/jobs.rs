@@ -30,6 +30,7 @@ mod sql;
 mod statistics;
 pub(crate) mod steps;
 mod stored;
+pub(crate) mod streams;
 mod succession;
 pub(crate) mod tasks;
 mod tenants;

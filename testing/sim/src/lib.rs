@@ -174,6 +174,14 @@ pub fn run_steps(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Fa
     simulate::<jobs::steps::World>(seed, trace, "steps")
 }
 
+/// Runs the simulation of streams and their viewers for a seed.
+///
+/// # Errors
+/// The first check that fails.
+pub fn run_streams(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
+    simulate::<jobs::streams::World>(seed, trace, "viewers")
+}
+
 /// Runs the simulation of redrives to a group for a seed.
 ///
 /// # Errors

@@ -236,7 +236,7 @@ pub(super) fn check(stored: &Stored) -> Verdict {
             if kind != "batch" && kind != "merged" {
                 check_edge(stored, &ids, key, queue, (*other, *id))?;
             }
-        } else if !matches!(value, JobValue::Sample(_))
+        } else if !matches!(value, JobValue::Page(_) | JobValue::Sample(_) | JobValue::Sources(_))
             && !["called", "journal", "skipped", "source_journal", "step_index", "task", "unscheduled"]
                 .contains(&kind)
             && !rates::KINDS.contains(&kind)

@@ -21,6 +21,7 @@ mod seeds;
 mod server;
 mod slow_reads;
 mod steps;
+mod streams;
 mod tasks;
 mod transactions;
 mod warm;

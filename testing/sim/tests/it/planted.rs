@@ -2,7 +2,7 @@
 
 use millpond_rules::planted::PlantedFault;
 use millpond_sim::{
-    Trace, run, run_apps, run_calls, run_fan_out, run_jobs, run_pools, run_steps, run_tasks,
+    Trace, run, run_apps, run_calls, run_fan_out, run_jobs, run_pools, run_steps, run_streams, run_tasks,
     run_transactions, run_workers,
 };
 
@@ -41,6 +41,8 @@ fn first_seed_that_fails(fault: PlantedFault) -> Option<(u64, String)> {
             run_workers(seed, Trace::default()).err()
         } else if PlantedFault::STEPS.contains(&fault) {
             run_steps(seed, Trace::default()).err()
+        } else if PlantedFault::STREAMS.contains(&fault) {
+            run_streams(seed, Trace::default()).err()
         } else if PlantedFault::TASKS.contains(&fault) {
             run_tasks(seed, Trace::default()).err()
         } else if PlantedFault::CALLS.contains(&fault) {
@@ -93,6 +95,11 @@ fn every_planted_fault_of_steps_is_found() {
 #[test]
 fn every_planted_fault_of_calls_is_found() {
     assert_found(&PlantedFault::CALLS);
+}
+
+#[test]
+fn every_planted_fault_of_streams_is_found() {
+    assert_found(&PlantedFault::STREAMS);
 }
 
 fn assert_found(faults: &[PlantedFault]) {
