@@ -13,7 +13,7 @@ use crate::apply::{Step, Stop};
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
 use crate::job::transaction::Transaction;
-use crate::job::{JobCommand, JobOutcome, JobQueueRow, Policy};
+use crate::job::{JobCommand as C, JobCommand, JobOutcome, JobQueueRow, Policy};
 use crate::outcome::Rejection;
 use crate::stamp::Stamp;
 use crate::state::Core;
@@ -29,7 +29,6 @@ impl Core {
         command: &JobCommand,
         stamp: &Stamp,
     ) -> Step<Option<JobOutcome>> {
-        use JobCommand as C;
         let mut transact = |rule: &dyn Fn(&mut Transaction<'_>) -> _| self.transact(stamp, rule);
         let outcome = match command {
             C::AddToBatch(batch, add) => transact(&|transaction| transaction.add_to_batch(*batch, add)),
