@@ -50,6 +50,28 @@ def test_the_transaction_decides_however_the_task_ends(local, drain, database, c
     assert charges(database) == 5 * commits
 
 
+@pytest.mark.parametrize("commits", [True, False])
+def test_emits_after_complete_warn_once_and_work_after_a_rollback(local, drain, database, caplog, commits):
+    @local.task
+    def tell():
+        job = current_job()
+        job.emit("half \ud83d")
+        assert "emit before complete()" not in caplog.text
+        with psycopg.connect(database) as connection:
+            job.complete(connection=connection)
+            if not commits:
+                connection.rollback()
+        job.emit("late")
+        job.emit("later")
+
+    handle = tell.enqueue()
+    drain()
+    assert handle.result(0) is None
+    chunks = [event.data for event in handle.events() if event.type == "chunk"]
+    assert chunks == (["half \ufffd"] if commits else ["half \ufffd", "late", "later"])
+    assert caplog.text.count("emit before complete()") == 1
+
+
 def test_an_attempt_that_has_ended_cannot_commit(local, millpond_server, database):
     @local.task
     async def charge(is_cancelled):

@@ -76,6 +76,26 @@ test('a handler that returns after a rollback completes its job, with a warning'
   assert.match(errors[0].message, /did not commit the transaction of its complete/)
 })
 
+for (const [end, state, chunkCount] of [
+  ['commit', 'completed', 1],
+  ['rollback', 'failed', 3]
+]) {
+  test(`emits after complete() and a ${end} warn once`, async (t) => {
+    const { job, errors } = await run(t, async (context) => {
+      context.emit('before')
+      await completing(end, context)
+      context.emit('late')
+      context.emit('later')
+      if (end === 'rollback') throw thrown
+    })
+    assert.deepEqual(
+      [job.state, job.chunkCount, errors.map(({ code }) => code)],
+      [state, chunkCount, ['report_dropped']]
+    )
+    assert.match(errors[0].message, /emit before complete/)
+  })
+}
+
 test('a purge warns of a job that an open transaction is completing', async (t) => {
   const warnings = []
   const operator = await Millpond.connect({ url: server.url, onWarning: (_, data) => warnings.push(data) })

@@ -7,7 +7,6 @@ import type { Steps, Waits } from '../wire/step-types.js'
 import type { ActiveJob, JobFailure } from '../wire/types.js'
 import { announcer } from '../worker/announcer.js'
 import { type Attempt, type WorkerKind } from '../worker/attempt.js'
-import { chunkJson } from '../worker/chunks.js'
 import { completeWithHandler, type CompleteOptions } from '../worker/completion.js'
 import type { Lease } from '../worker/lease.js'
 import { NATIVE_KIND, rejection } from '../worker/native-kind.js'
@@ -138,11 +137,7 @@ export function jobKind<Data>(
       waitForSignal,
       progress: (value) => lease.reporter?.progress(value),
       log: (line) => lease.reporter?.log(line),
-      emit: (value) => {
-        const json = chunkJson(value)
-        const origin = steps.chunkOrigin()
-        if (origin) lease.reporter?.emit(json, origin)
-      },
+      emit: (value) => lease.emit(value, steps.chunkOrigin()),
       parentOutputs: () => lease.persist(() => readParentOutputs(connection, job)),
       batch: batchOfAttempt(session, lease),
       failure: failureOf(job),
@@ -209,7 +204,7 @@ function batchContextOf(session: Session, attempt: Attempt<ActiveJob>): BatchWor
     signalOf: (job) => attempt.signal(leaseOf(job)),
     progress: (job, value) => leaseOf(job).reporter?.progress(value),
     log: (job, line) => leaseOf(job).reporter?.log(line),
-    emit: (job, value) => leaseOf(job).reporter?.emit(chunkJson(value), {}),
+    emit: (job, value) => leaseOf(job).emit(value, {}),
     parentOutputs: async (job) => leaseOf(job).persist(() => readParentOutputs(session.connection, leaseOf(job).job)),
     batchOf: (job) => {
       // One handle per attempt, because it numbers the equal jobs that it adds.

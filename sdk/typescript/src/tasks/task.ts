@@ -14,6 +14,7 @@ import { asJson, isPromise, parse, type Json } from '../wire/schema.js'
 import type { SignalSchemas, Steps } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
 import { chunkJson } from '../worker/chunks.js'
+import { SurrogateJoiner } from '../worker/surrogates.js'
 import { HandlerSteps } from '../worker/steps/handler-steps.js'
 import { LocalJournal } from '../worker/steps/local.js'
 import { JobHandle, type Sent } from './handle.js'
@@ -162,11 +163,12 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     if (!Array.isArray(emitted)) throw invalidField('emitted', emitted, 'an array')
     checkObject('steps', stubs)
     const data = asJson(input)
+    const joiner = new SurrogateJoiner((json) => emitted.push(JSON.parse(json)))
     const job: JobStub = {
       ...{ id: newJobId(), queue: this.name, data, retryCount: 0, signal: new AbortController().signal },
       retryLimit: this.settings.job.retryLimit ?? QUEUE_DEFAULTS.retryLimit,
       ...{ progress() {}, log() {}, complete: ({ output }) => Promise.resolve(output as never) },
-      emit: (value) => void emitted.push(JSON.parse(chunkJson(value))),
+      emit: (value) => joiner.write(value, chunkJson(value), steps.chunkOrigin() ?? {}),
       parentOutputs: () => Promise.resolve({} as never),
       ...fields
     }
@@ -178,7 +180,11 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     steps.settings = this.settings
     const step = withStubs(steps.calls.step, stubs)
     const run = () => steps.run(() => handler(parsed, { ...steps.calls, step, ...job } as TaskJob)) as Promise<Output>
-    return sent ? recordSends(sent, run) : run()
+    try {
+      return await (sent ? recordSends(sent, run) : run())
+    } finally {
+      joiner.end()
+    }
   }
 
   /** @internal Checks a payload before its send. Returns a promise only if the schema is asynchronous. */

@@ -4,8 +4,8 @@ import { invalidField } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 import { wellFormedJson } from '../base/well-formed.js'
 
-/** The server's limits. It would drop whatever a buffer held beyond a whole stream. */
-const CHUNK_BYTES_MAX = 64 * 1024
+/** The server's limits. */
+export const CHUNK_BYTES_MAX = 64 * 1024
 const STREAM_BYTES_MAX = 8 * 1024 * 1024
 const STREAM_CHUNKS_MAX = 100_000
 const REPORT_CHUNKS_MAX = 1000
@@ -74,7 +74,8 @@ export class ChunkBuffer {
     if (this.#isClosed) return true
     this.#addedCount += 1
     const bytes = Buffer.byteLength(json)
-    if (this.#entries.length < STREAM_CHUNKS_MAX && this.#bytes + bytes <= STREAM_BYTES_MAX) {
+    // It takes one chunk more than a stream does, so that the server ends the stream instead of leaving a hole in it.
+    if (this.#entries.length <= STREAM_CHUNKS_MAX && this.#bytes <= STREAM_BYTES_MAX) {
       this.#entries.push({ origin, json, bytes, count: 1 })
       this.#bytes += bytes
       return true

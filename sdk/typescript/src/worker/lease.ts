@@ -5,12 +5,14 @@ import { hasCode, MillpondError } from '../base/errors.js'
 import { isTransient } from '../http/connection.js'
 import { pauseBeforeRetry, TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { AbortReason } from '../wire/generated.js'
+import { chunkJson, type Origin } from './chunks.js'
 import type { HeartbeatThread } from './heartbeat/thread.js'
 import { LeaseRequests } from './lease-requests.js'
 import type { Owner } from './owner.js'
 import { Reporter, type Report } from './reporter.js'
 import type { RunningLease } from './session.js'
 import { leaseLost, type LeasedJob, type Settlement } from './settlement.js'
+import type { StepName } from './surrogates.js'
 
 const TOUCH_TIMEOUT_MIN_MS = 1000
 
@@ -46,6 +48,8 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
   #renewal: Promise<boolean> | undefined
   #reporter: Reporter | undefined
   #acceptsReports = true
+  /** `late`: the application has begun to end the job, so a chunk races that. */
+  #emits: 'timely' | 'late' | 'warned' = 'timely'
   #flushed: Promise<unknown> | undefined
 
   constructor(owner: Owner, job: J, fetchedAt: number, replaceRefused: ReplaceRefused, thread?: HeartbeatThread) {
@@ -95,20 +99,33 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
     return (this.#reporter ??= new Reporter(this.#owner, this.job, this.#fetchedAt, () => this.#waitForServer()))
   }
 
+  /** Checks a chunk, and buffers it if it has an origin. A late one is sent too, because a transaction may roll back. */
+  emit(value: unknown, origin: Origin | undefined): void {
+    const json = chunkJson(value)
+    if (!origin) return
+    this.reporter?.emit(value, json, origin)
+    if (this.#emits !== 'late') return
+    this.#emits = 'warned'
+    const { id } = this.job
+    const message = `job ${id} called emit() after a call that ends it, and a finished job takes no chunks; emit before complete()`
+    this.#owner.report(new MillpondError('report_dropped', message, { value: id }))
+  }
+
   /** Sends the last report, if there is one. A settlement does that itself, unless the lease is lost. */
   flushReports(): Promise<unknown> | undefined {
     this.#acceptsReports = false
     return (this.#flushed ??= this.#reporter?.flush())
   }
 
-  /** Sends the reports so far, and accepts further ones. */
+  /** Sends the reports so far, before the application ends the job, and accepts further ones. */
   sendReports(): Promise<void> | undefined {
+    if (this.#emits === 'timely') this.#emits = 'late'
     return this.#reporter?.sendNow()
   }
 
   /** Sends the chunks so far. It returns no promise if there are none. */
-  sendChunks(): Promise<void> | undefined {
-    return this.#reporter?.sendChunks()
+  sendChunks(endedStep: StepName): Promise<void> | undefined {
+    return this.#reporter?.sendChunks(endedStep)
   }
 
   /** Shortens the wait for the last report, because a stop's timeout has passed. */

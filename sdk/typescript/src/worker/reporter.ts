@@ -14,6 +14,7 @@ import { isUnknownField } from '../http/server.js'
 import { ChunkBuffer, type Chunk, type Origin } from './chunks.js'
 import type { Owner } from './owner.js'
 import type { LeasedJob } from './settlement.js'
+import { SurrogateJoiner, type StepName } from './surrogates.js'
 
 const INTERVAL_MS = 500
 const CHUNK_INTERVAL_MS = 50
@@ -60,6 +61,7 @@ export class Reporter {
   #bytes = 0
   #droppedCount = 0
   #chunks: ChunkBuffer | undefined
+  #joiner: SurrogateJoiner | undefined
   #number = 0
   /** The report that has left the buffer, until it is stored or given up. */
   #current: Report | undefined
@@ -103,7 +105,12 @@ export class Reporter {
     this.#sending ??= this.#run()
   }
 
-  emit(json: string, origin: Origin): void {
+  emit(value: unknown, json: string, origin: Origin): void {
+    this.#joiner ??= new SurrogateJoiner(this.#addChunk.bind(this))
+    this.#joiner.write(value, json, origin)
+  }
+
+  #addChunk(json: string, origin: Origin): void {
     if (this.#state === 'closed') return
     this.#chunks ??= new ChunkBuffer()
     if (!this.#chunks.add(json, origin)) this.#warn(new Error("the worker's buffer is full"), 'chunks')
@@ -112,7 +119,9 @@ export class Reporter {
   }
 
   /** Sends the chunks so far, through an outage. It never rejects, and returns no promise if there are none. */
-  sendChunks(): Promise<void> | undefined {
+  sendChunks(endedStep?: StepName): Promise<void> | undefined {
+    if (endedStep) this.#joiner?.endStep(endedStep)
+    else this.#joiner?.end()
     const drained = this.#chunks?.drained()
     if (drained && !this.#outage) this.#endPause?.()
     return drained
@@ -131,6 +140,7 @@ export class Reporter {
 
   /** Sends the rest of the buffer and closes. It never rejects. */
   async flush(): Promise<void> {
+    this.#joiner?.end()
     if (this.#hasUnsent()) {
       this.#state = 'open'
       this.#sending ??= this.#run()
@@ -145,6 +155,7 @@ export class Reporter {
    */
   async flushWith<T>(settle: (report: Report) => Promise<T>): Promise<T | undefined> {
     const { server } = this.#owner.session.connection
+    this.#joiner?.end()
     if (this.#chunks?.fitsSettlement === false) await this.#finishSending()
     this.#chunks?.retryGap()
     const bytes = (this.#current?.logs ?? []).reduce((sum, line) => sum + Buffer.byteLength(line), this.#bytes)

@@ -60,6 +60,34 @@ test('a full stream warns once, leaves one gap and does not fail the job', async
   assert.deepEqual(errors, [`dropped chunks of job ${handle.id}: its stream is full`])
 })
 
+test('a burst that overfills the stream ends it, without a hole', async (t) => {
+  const { handle } = await start(t, ({ emit }) => [...Array(150).fill(LARGE), 'z'].forEach(emit))
+  const rest = (await streamOf(handle)).filter((data) => data !== LARGE)
+  assert.deepEqual(rest, ['limit', 'completed'])
+})
+
+test('a character that is split over two chunks is rejoined, also in task.run', async (t) => {
+  const filling = 'x'.repeat(65_531)
+  const handler = ({ emit }) => ['a\ud83d', 1, '\ude00b', '\ud83d', `\ude00${filling}`, 'c\ud83d'].forEach(emit)
+  const emitted = []
+  await fixture.millpond.task('split', (_, job) => handler(job)).run(null, { emitted })
+  assert.deepEqual(emitted, ['a', 1, '😀b', '😀', filling, 'c', '\ufffd'])
+  assert.deepEqual(await streamOf((await start(t, handler)).handle), [...emitted, 'completed'])
+})
+
+test('half of a character stays with its source, and arrives when that ends', async (t) => {
+  const { handle } = await start(t, async ({ emit, step }) => {
+    emit('a\ud83d')
+    const short = step('short', () => emit('b\ud83c'))
+    await step('long', async () => {
+      emit('\ud83d')
+      await short
+      emit('\ude00')
+    })
+  })
+  assert.deepEqual(await streamOf(handle), ['a', '\ufffd', 'b', '\ufffd', '😀', 'completed'])
+})
+
 test('a refused report leaves a gap in its place', async (t) => {
   async function handler({ emit, step }) {
     for (const data of ['first', LARGE, 'last']) await step('write', () => emit(data))

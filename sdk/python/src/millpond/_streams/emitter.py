@@ -11,6 +11,7 @@ from .._operation import Operation
 from .._records import Wire
 from .._step_call import running_step, running_try
 from .._steps.journal import Journal
+from .._warnings import warn_once
 from .._wire.json import copy_json, encode
 
 _CHUNK_BYTES_MAX = 64 << 10
@@ -25,6 +26,11 @@ class Emitter:
         self._report = report
         self._emitted_count = 0
         self._stored_count = 0
+        self._is_completing = False
+
+    def note_completion(self) -> None:
+        """Makes later chunks warn. They are still sent, because the transaction may roll back."""
+        self._is_completing = True
 
     def emit(self, value: object, journal: Journal | None) -> None:
         chunk: Wire = {"data": copy_json("chunk", value, repair=True)}
@@ -39,6 +45,11 @@ class Emitter:
             return
         elif journal:
             chunk["after"] = journal.received_order
+        if self._is_completing:
+            warn_once(
+                f"job {self._job_id} called emit() after complete(), and a finished job takes no chunks; "
+                "emit before complete()"
+            )
         self._report("chunk", chunk)
         with _counting:
             self._emitted_count += 1

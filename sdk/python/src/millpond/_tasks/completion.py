@@ -64,6 +64,7 @@ def complete(context: "JobContext", connection: object, result: object) -> Opera
     except TerminalError as error:
         raise MillpondError("invalid_field", str(error), field="output") from None
     sender = Sender(context._client, connection)
+    context._emitter.note_completion()
     if sender.connection is None:
         return Completion(result, fields, True)
     driver = yield from require_transaction(connection)

@@ -67,7 +67,7 @@ export class LeaseJournal implements Journal {
 
   async store(write: Write): Promise<StoredStep | undefined> {
     // Once an outcome is stored, no later run emits what came before it.
-    const sending = this.#lease.sendChunks()
+    const sending = this.#lease.sendChunks(write)
     if (sending) await sending.then(() => this.throwIfEnded())
     const { server } = this.#session.connection
     const isCurrent = server.supports('step_order')
