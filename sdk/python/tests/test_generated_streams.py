@@ -1,9 +1,11 @@
 """However often a job is suspended, retried or crashes, its stream reads as one uninterrupted run would have written it."""
 
+import itertools
 import logging
 from collections import Counter
 
-from generated_handlers import SIGNALS, Reader
+import pytest
+from generated_handlers import SIGNALS, Block, Reader, Scenario, Step, Wait
 from hypothesis import HealthCheck, given, seed, settings, strategies
 from test_generated_steps import HANDLERS, HANDLERS_PER_TEST, SEED, Declined, World
 
@@ -17,8 +19,8 @@ class EmittingWorld(World):
     def __init__(self, scenario, is_sequential):
         super().__init__(scenario)
         self.is_sequential = is_sequential
-        self.has_left_a_path = False
-        """Whether a failure was retried after its `except` or `finally` had an outcome, which keeps its chunks."""
+        self.has_steps_in_order = True
+        """The chunks of a stored step keep their place when a step before it runs again."""
         self.stream = MemoryStream()
         self.unsent = []
         self.expected = []
@@ -36,14 +38,18 @@ class EmittingWorld(World):
         self.stream.begin_run(self.journal.steps.values())
         settlement = super().execute()
         self.report("flush", None)
-        self.has_left_a_path |= any(site in self.passed_on for site, _ in self.oracle.seen[:-1])
+        self.has_steps_in_order &= self.passed_on.isdisjoint(site for site, _ in self.oracle.seen[:-1])
         return settlement
 
     async def evaluate(self, node, site):
+        self.emit_outside(f"before {site}")
         await super().evaluate(node, site)
+        self.emit_outside(f"after {site}")
+
+    def emit_outside(self, text):
         if self.is_sequential:
-            current_job().emit(site)
-            self.expected.append(site)
+            current_job().emit(text)
+            self.expected.append(text)
 
     async def step(self, node, site):
         try:
@@ -69,6 +75,53 @@ class EmittingWorld(World):
         winner = await self.call(current_job(), "receive_first_signal", SIGNALS)
         self.see(site, "signal", winner.value, is_positional=True)
 
+    async def run_raise_first(self, site, *branches):
+        for error in await errors_of(branches):
+            raise error
+
+    async def run_raise_all(self, site, *branches):
+        if errors := await errors_of(branches):
+            raise ExceptionGroup(site, errors)
+
+    async def run_fallback(self, site, first, second):
+        if (errors := await errors_of([first])) and (further := await errors_of([second])):
+            raise ExceptionGroup(site, errors + further)
+
+
+async def errors_of(branches):
+    errors = []
+    for branch in branches:
+        try:
+            await branch()
+        except Declined as error:
+            errors.append(error)
+    return errors
+
+
+def outside_steps(chunks):
+    return [each for each in chunks if isinstance(each, str)]
+
+
+def run_before_suspensions(block, seed):
+    body = Block("sequence", [block, *[Step(None), Wait(None, 60)] * 2])
+    world = EmittingWorld(Scenario(body, False, None, seed), is_sequential=True)
+    assert world.check() == []
+    return [chunk["data"] for chunk in world.stream.chunks], world.expected
+
+
+@pytest.mark.parametrize("kind", ["raise_first", "raise_all"])
+def test_a_loop_that_raises_at_its_end_has_each_chunk_once(kind):
+    for number, failures in enumerate(itertools.product([(), (1,), (1, 2)], repeat=3)):
+        loop = Block(kind, [Step(None, fails_on=each) for each in failures])
+        shown, expected = run_before_suspensions(loop, number)
+        assert outside_steps(shown) == outside_steps(expected), loop
+
+
+def test_a_failed_step_that_never_runs_again_moves_no_later_chunk():
+    for number in range(5):
+        shown, expected = run_before_suspensions(Block("fallback", [Step(None, fails_on=(1,))] * 2), number)
+        assert shown == expected
+
 
 def test_a_stream_has_each_chunk_once(request, monkeypatch):
     monkeypatch.setattr("sys.tracebacklimit", 0, raising=False)
@@ -89,7 +142,8 @@ def test_a_stream_has_each_chunk_once(request, monkeypatch):
         shown = [chunk["data"] for chunk in world.stream.chunks]
         for of_step in (each for each in world.expected if isinstance(each, list)):
             assert [each for each in shown if each[:1] == of_step[:1]] == [of_step], scenario
-        if world.is_sequential and not world.has_left_a_path:
+        assert outside_steps(shown) == outside_steps(world.expected), scenario
+        if world.is_sequential and world.has_steps_in_order:
             assert shown == world.expected, scenario
 
     check()

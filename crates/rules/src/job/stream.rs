@@ -86,7 +86,7 @@ struct Appender {
 
 impl Appender {
     fn add(&mut self, chunk: &NewChunk) {
-        if self.stream.is_full {
+        if self.stream.is_full || chunk.data.is_some() && self.has_kept(&chunk.origin) {
             return;
         }
         let step = chunk.origin.step_name();
@@ -120,6 +120,9 @@ impl Transaction<'_> {
             return Ok(());
         }
         let mut appender = self.open_stream(job)?;
+        if job.row.stream.is_none() {
+            appender.stream.superseded_orders = sources::superseded_orders(&self.steps_of(job)?);
+        }
         appender.stream.last_report = (new.generation, new.number.unwrap_or_default());
         new.chunks.iter().for_each(|chunk| appender.add(chunk));
         self.write_stream(job, appender)

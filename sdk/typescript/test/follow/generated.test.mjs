@@ -23,8 +23,33 @@ const PARTS = {
   failedStep: ({ job, name, say, once }) => job.step(name, () => (say(), once())),
   retriedStep: ({ job, name, say, once }) => job.step(name, () => (say(), once()), { retries: 1, retryDelayMs: 0 }),
   caughtStep: ({ job, name, say }) => job.step(name, () => (say(), Promise.reject(new Error('no')))).catch(() => {}),
-  parallel: ({ job, name, say }) => Promise.all([job.step(name, say), job.step('quiet', () => {})])
+  parallel: ({ job, name, say }) => Promise.all([job.step(name, say), job.step('quiet', () => {})]),
+  cleanedUp: ({ job, name, say, flaky }) => flaky('work').finally(() => (say(), job.step(name, () => {}))),
+  undone: ({ job, name, say, flaky }) =>
+    flaky('work').then(say, async (error) => {
+      job.emit('failed')
+      await job.step(name, () => {})
+      throw error
+    }),
+  fallback: ({ say, flaky }) =>
+    flaky('first').then(say, (first) =>
+      flaky('second').catch((second) => Promise.reject(new AggregateError([first, second])))
+    ),
+  throwsAll: (part) => loop(part, 1, (errors) => new AggregateError(errors)),
+  throwsFirst: (part) => loop(part, 3, ([first]) => first)
 }
+
+/** Runs three items, of which the first `failures` fail once, and throws at the end. */
+async function loop({ job, name, say, flaky }, failures, toError) {
+  const errors = []
+  for (const item of [0, 1, 2]) {
+    await (item < failures ? flaky(item) : job.step(`${name} ${item}`, () => {})).catch((error) => errors.push(error))
+    say()
+  }
+  if (errors.length > 0) throw toError(errors)
+}
+
+const textOf = (part, index) => [index, ...Array(part.startsWith('throws') ? 3 : 1).fill(`${part} ${index}`)]
 
 const scenarios = fc.record({
   parts: fc.array(fc.constantFrom(...Object.keys(PARTS)), { minLength: 1, maxLength: 5 }),
@@ -65,13 +90,14 @@ test('a viewer that reconnects gets each chunk once, and the text of an undistur
   const task = app.task('generated', options, async ({ parts, ending }, job) => {
     for (const [index, part] of parts.entries()) {
       const name = `${part} ${index}`
-      const once = (error = new Error('once')) => {
-        if (thrown.has(job.id + name)) return
-        thrown.add(job.id + name)
+      const once = (error = new Error('once'), key = '') => {
+        if (thrown.has(job.id + name + key)) return
+        thrown.add(job.id + name + key)
         throw error
       }
+      const flaky = (key) => job.step(`${name} ${key}`, () => once(new Error(`${name} ${key}`), key))
       job.emit(index)
-      await PARTS[part]({ job, name, once, say: () => job.emit(name) })
+      await PARTS[part]({ job, name, once, flaky, say: () => job.emit(name) })
     }
     job.emit(null)
     if (ending === 'failed') throw new TerminalError('the end')
@@ -81,7 +107,7 @@ test('a viewer that reconnects gets each chunk once, and the text of an undistur
   async function check(scenario) {
     const handle = await task.enqueue(scenario)
     const events = await viewWithReconnects(handle, scenario.eventsPerVisit)
-    const text = [...scenario.parts.flatMap((part, index) => [index, `${part} ${index}`]), null]
+    const text = [...scenario.parts.flatMap(textOf), null]
     assert.deepEqual(shown(events), text)
     assert.equal(events.at(-1).state, scenario.ending)
     assert.deepEqual(chunksOf(events), chunksOf(await collect(handle.events())))

@@ -26,6 +26,12 @@ pub struct Stream {
     /// The size of its chunks' values and step names.
     pub(super) chunk_bytes: u64,
     pub(super) last_source: u32,
+    /// The orders of the outcomes that were superseded when the latest run began.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) superseded_orders: Vec<u32>,
+    /// The least order of those that were superseded last, until its step has run again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) retried_order: Option<u32>,
     /// The size of the list of its sources; 0 if all are discarded.
     pub(in crate::job) source_bytes: u64,
     pub(in crate::job) end: Offset,

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Appender, ChunkOrigin, ChunkSource, StreamItem};
+use super::{Appender, ChunkOrigin, ChunkSource, Stream, StreamItem};
 use crate::apply::Step;
 use crate::job::journal::STEP_BYTES;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{StepKind, StepRow};
+use crate::job::{StepKind, StepRow, StepView};
 use crate::planted;
 
 impl ChunkOrigin {
@@ -24,7 +24,36 @@ impl Job {
     }
 }
 
+/// Omits the waits that a later row repeats.
+pub(super) fn superseded_orders(steps: &[StepView]) -> Vec<u32> {
+    let is_repeated = |old: &StepView| {
+        let mut later = steps.iter().filter(|step| step.number > old.number).map(|step| &step.row);
+        later.any(|row| {
+            (row.kind, row.occurrence, &row.name) == (old.row.kind, old.row.occurrence, &old.row.name)
+        })
+    };
+    let superseded = steps.iter().filter(|step| step.row.superseded && step.row.order > Some(0));
+    superseded.filter(|step| !is_repeated(step)).filter_map(|step| step.row.order).collect()
+}
+
+impl Stream {
+    /// Only the latest failures count, because an earlier one can be on a path that the handler has left.
+    fn note_superseded(&mut self, orders: Vec<u32>) {
+        let new = orders.iter().copied().filter(|order| !self.superseded_orders.contains(order)).min();
+        let unfinished = self.retried_order.filter(|order| orders.contains(order));
+        self.retried_order = new.or(unfinished);
+        self.superseded_orders = orders;
+    }
+}
+
 impl Appender {
+    /// Returns whether an earlier run's chunks stand for this code outside steps. A worker emits after any superseded
+    /// outcome, since it cannot tell which are the latest.
+    pub(super) fn has_kept(&self, origin: &ChunkOrigin) -> bool {
+        let latest = || self.sources.iter().rfind(|source| source.origin == *origin);
+        matches!(origin, ChunkOrigin::After(_)) && latest().is_some_and(|source| source.run < self.stream.run)
+    }
+
     /// Returns the number of an origin's source in this run, which it adds if necessary.
     pub(super) fn source_of(&mut self, origin: &ChunkOrigin) -> u32 {
         let run = self.stream.run;
@@ -78,9 +107,11 @@ impl Transaction<'_> {
         let stored_tries: BTreeMap<_, _> =
             runs.map(|row| ((&*row.name, row.occurrence), row.tries)).collect();
         appender.stream.run = appender.stream.run.saturating_add(1);
+        appender.stream.note_superseded(superseded_orders(&steps));
+        let first_outdated = appender.stream.retried_order.map_or(last_order, |order| order.min(last_order));
         appender.discard(|origin| match origin {
             _ if planted!(DiscardMissed) => false,
-            ChunkOrigin::After(order) => *order >= last_order,
+            ChunkOrigin::After(order) => *order >= first_outdated,
             ChunkOrigin::Step { name, occurrence, tries } => {
                 stored_tries.get(&(&**name, *occurrence)).is_none_or(|stored| tries < stored)
             }

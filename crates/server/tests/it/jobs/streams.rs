@@ -108,6 +108,31 @@ async fn a_new_run_discards_exactly_what_it_will_emit_again() {
 }
 
 #[tokio::test]
+async fn a_retry_discards_what_followed_its_failure_until_that_step_has_run_again() {
+    let jobs = Jobs::with(json!({})).await;
+    let job = jobs.started_job().await;
+    let mut viewer = Viewer::of(&job["id"]);
+    for (name, order) in [("first", 1), ("fallback", 2), ("undo", 3)] {
+        jobs.emit(&job, order, json!([{ "data": name, "after": order - 1 }])).await;
+        jobs.store_step(&job, json!({ "name": name, "error": 1, "order": order })).await;
+    }
+    jobs.end_run("release", &job, json!({ "failed_steps": [0, 1] })).await;
+    let job = jobs.next_job().await;
+    assert_eq!(viewer.text(&jobs).await, json!(["first"]));
+    jobs.emit(&job, 1, json!([{ "data": "interrupted", "after": 2 }])).await;
+    jobs.end_run("release", &job, json!({})).await;
+
+    let job = jobs.next_job().await;
+    jobs.store_step(&job, json!({ "name": "first", "order": 4 })).await;
+    jobs.emit(&job, 1, json!([{ "data": "title", "after": 4 }, in_step("body", "write", 1)])).await;
+    jobs.store_step(&job, json!({ "name": "write", "order": 5 })).await;
+    jobs.end_run("release", &job, json!({})).await;
+    let chunks = json!([{ "data": "title", "after": 4 }, { "data": "end", "after": 5 }]);
+    jobs.emit(&jobs.next_job().await, 1, chunks).await;
+    assert_eq!(viewer.text(&jobs).await, json!(["first", "title", "body", "end"]));
+}
+
+#[tokio::test]
 async fn a_later_try_discards_the_earlier_one_even_if_it_emits_nothing() {
     let jobs = Jobs::with(json!({})).await;
     let job = jobs.started_job().await;

@@ -26,7 +26,8 @@ class Journal:
         self._last_unordered_start = max((step["start_time"] for step in steps if _is_unordered(step)), default="")
         ordered = [(step["order"], key_of(step)) for step in steps if step.get("order") and not step.get("superseded")]
         self._expected = sorted(ordered, reverse=True)
-        self._last_replayed_order: int = self._expected[0][0] if ordered else 0
+        superseded = [step["order"] for step in steps if step.get("order") and step.get("superseded")]
+        self._first_emitting_order: int = min([self._expected[0][0], *superseded]) if ordered else 0
         self._claimed: set[StepKey] = set()
         self._counts: Counter[tuple[str, str]] = Counter()
         """By kind and name, the occurrence up to which all are claimed."""
@@ -56,7 +57,7 @@ class Journal:
 
     @property
     def is_replaying(self) -> bool:
-        return self.received_order < self._last_replayed_order
+        return self.received_order < self._first_emitting_order
 
     def has_gap(self, above: int, below: float) -> bool:
         """Returns whether no call has asked for a stored outcome between these orders."""

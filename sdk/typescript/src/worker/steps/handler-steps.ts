@@ -16,7 +16,7 @@ import { Race } from './race.js'
 import { enclosingStep, isInStep, RunSteps } from './run-step.js'
 import { StepRunner } from './runner.js'
 import { changesOf, restore, snapshot } from './snapshot.js'
-import type { Journal, StepKey, StepSettings, StoredJournal } from './types.js'
+import type { Journal, StepKey, StepSettings, StoredJournal, StoredStep } from './types.js'
 import { WaitSteps } from './waits.js'
 
 const EMPTY: StoredJournal = { steps: [] }
@@ -69,8 +69,7 @@ export class HandlerSteps {
   /** Snapshots, because the schema and the handler can change these. */
   #input: { given: unknown; parsed: unknown } | undefined
   #parts: Parts | undefined
-  /** The greatest order of the stored outcomes that this run replays. */
-  #replayedOrder: number | undefined
+  #firstEmittingOrder: number | undefined
   /** Ends `run`. It is unset once the handler has ended or was left behind. */
   #resolve: ((result: unknown) => void) | undefined
 
@@ -109,12 +108,9 @@ export class HandlerSteps {
     const runner = this.#parts?.runner
     const step = runner && enclosingStep(runner.journal.job)
     if (step) return { step: { name: step.name, occurrence: step.occurrence, try: step.try } }
-    this.#replayedOrder ??= Math.max(
-      0,
-      ...this.#stored.steps.map(({ order = 0, superseded }) => (superseded ? 0 : order))
-    )
+    this.#firstEmittingOrder ??= firstEmittingOrder(this.#stored.steps)
     const after = runner?.sequence.receivedOrder ?? 0
-    return after < this.#replayedOrder ? undefined : { after }
+    return after < this.#firstEmittingOrder ? undefined : { after }
   }
 
   /** Notes that the handler has reached something that a suspended job cannot do. */
@@ -228,4 +224,10 @@ export class HandlerSteps {
     this.failure = failure
     throw outcome.reason
   }
+}
+
+/** Returns the order before which the stream has kept all chunks outside steps. */
+function firstEmittingOrder(steps: StoredStep[]): number {
+  const lastReplayed = Math.max(0, ...steps.map(({ order = 0, superseded }) => (superseded ? 0 : order)))
+  return Math.min(lastReplayed, ...steps.flatMap(({ order, superseded }) => (superseded && order ? [order] : [])))
 }

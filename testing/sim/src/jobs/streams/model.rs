@@ -44,8 +44,11 @@ fn is_earlier_try(origin: &ChunkOrigin, step: u32, latest: u32) -> bool {
 
 /// Returns whether a new run skips the code that emitted a chunk.
 fn is_replayed(origin: &ChunkOrigin, steps: &[StepView]) -> bool {
+    let retried = steps.iter().find(|step| step.row.superseded).and_then(|step| step.row.order);
     steps.iter().map(|step| &step.row).filter(|row| !row.superseded).any(|row| match origin {
-        ChunkOrigin::After(order) => row.order > Some(*order),
+        ChunkOrigin::After(order) => {
+            row.order > Some(*order) && retried.is_none_or(|failure| *order < failure)
+        }
         ChunkOrigin::Step { occurrence, tries, .. } => {
             (row.occurrence, row.tries.max(1)) == (*occurrence, *tries)
         }

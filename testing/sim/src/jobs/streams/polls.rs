@@ -45,17 +45,20 @@ fn merge(stored: &Stored, id: JobId) -> Option<(i64, JobId)> {
 
 fn superseding<'a>(stored: &'a Stored, job: &Job) -> Option<&'a Job> {
     let key = format!("{:08x}/output/{:012x}", job.delivery.queue.0, job.order().0);
-    let output = stored.entries.get(&*key).filter(|_| job.state() == JobState::Cancelled)?;
-    let JobValue::Text(output) = output else { return None };
+    let JobValue::Text(output) = stored.entries.get(&*key)? else { return None };
     let ids = (1..=IDS).map(|id| JobId(id.into()));
     let id =
         ids.chain(stored.jobs.values().map(|job| job.row.id)).find(|id| output.contains(&id.to_string()))?;
-    heir(stored, id).filter(|next| next.order() > job.order())
+    let is_reused = stored.find(QUEUE, id).is_some_and(|other| other.delivery.sent_at > job.delivery.due_at);
+    heir(stored, id).filter(|next| !is_reused && next.order() > job.order())
 }
 
 fn followed(stored: &Stored, id: JobId) -> Option<&Job> {
-    let first = heir(stored, id).or_else(|| heir(stored, merge(stored, id)?.1));
-    std::iter::successors(first, |job| superseding(stored, job)).last()
+    let mut job = heir(stored, id).or_else(|| heir(stored, merge(stored, id)?.1))?;
+    while job.state() == JobState::Cancelled && job.row.gave_way {
+        job = superseding(stored, job)?;
+    }
+    job.row.redriven_as().is_none().then_some(job)
 }
 
 impl World {

@@ -1,4 +1,4 @@
-//! Workers whose handler is a series of steps and sleeps, of which the Nth has the occurrence and the order N. They repeat
+//! Workers whose handler is a series of steps and sleeps, of which the Nth has the occurrence N. They repeat
 //! reports, and go on after their leases have ended.
 
 use millpond_rules::id::LeaseGeneration;
@@ -40,9 +40,28 @@ impl Run {
         self.current().is_some_and(|step| step.row.state == StepState::Pending)
     }
 
+    /// Returns the greatest order of the outcomes that the handler has received, unless a greater one awaits its replay.
+    fn emitting_order(&self) -> Option<u32> {
+        let received = last_order(&self.steps[..self.position() as usize - 1]);
+        self.steps
+            .iter()
+            .all(|step| step.row.superseded || step.row.order <= Some(received))
+            .then_some(received)
+    }
+
+    /// Returns the number of the first failure, once the handler has passed all stored steps.
+    fn thrown_failure(&self) -> Option<u32> {
+        let failure = self.steps.iter().find(|step| step.row.is_failure())?;
+        self.current().is_none().then_some(failure.number)
+    }
+
     fn next_try(&self) -> u32 {
         self.current().map_or(0, |step| step.row.tries) + 1
     }
+}
+
+fn last_order(steps: &[StepView]) -> u32 {
+    steps.iter().filter_map(|step| step.row.order).max().unwrap_or(0)
 }
 
 impl World {
@@ -99,8 +118,10 @@ impl World {
         }
         let draw = |index| {
             let width = random.one_of(&[1, 1, 1, 700]);
-            let origin = if run.position() == SLEEP || random.chance(300) {
-                ChunkOrigin::After(run.position() - 1)
+            let origin = if let Some(order) = run.emitting_order()
+                && (run.position() == SLEEP || random.chance(300))
+            {
+                ChunkOrigin::After(order)
             } else {
                 ChunkOrigin::Step { name: STEP.into(), occurrence: run.position(), tries: run.next_try() }
             };
@@ -141,7 +162,7 @@ impl World {
             generation: run.generation,
             name: STEP.into(),
             occurrence: run.position(),
-            order: Some(run.position()),
+            order: Some(last_order(&run.steps) + 1),
             ..NewStep::default()
         };
         let random = &mut self.driver.streams.workload;
@@ -176,7 +197,7 @@ impl World {
         target.generation = Some(run.generation);
         match (action, run.steps.last()) {
             (Release, Some(last)) if run.is_asleep() => target.wait_for = vec![last.number],
-            (Fail, Some(last)) if last.row.is_failure() => target.failed_steps = vec![last.number],
+            (Fail, _) if run.thrown_failure().is_some() => target.failed_steps.extend(run.thrown_failure()),
             (Fail | Release, _) => target.abort = random.chance(300),
             _ => {}
         }
