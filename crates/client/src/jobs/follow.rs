@@ -7,7 +7,8 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::{JobState, JobWait, Jobs};
-use crate::client::Client;
+use crate::call::Call;
+use crate::client::{Client, split_job_queue};
 use crate::error::Error;
 use crate::wire;
 use crate::words::words;
@@ -16,7 +17,7 @@ use crate::words::words;
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct FollowedJob {
-    /// The ID of its queue.
+    /// The ID or full name of its queue.
     pub queue: String,
     /// Its ID.
     pub id: String,
@@ -26,9 +27,9 @@ pub struct FollowedJob {
 }
 
 impl FollowedJob {
-    /// Follows a job from its start. The queue must be in the client's environment, even if given by full name.
+    /// Follows a job from its start.
     pub fn new(queue: &str, id: impl Into<String>) -> Self {
-        Self { queue: queue.rsplit('/').next().unwrap_or(queue).to_owned(), id: id.into(), after: None }
+        Self { queue: queue.to_owned(), id: id.into(), after: None }
     }
 }
 
@@ -161,9 +162,26 @@ struct Followed {
 impl Jobs {
     /// Waits for up to `wait`, at most 20 s, until one of up to 1,000 jobs has an event. Returns the jobs that have news.
     /// A server that is stopping or short of connections returns early, so pause before repeating an empty poll.
+    ///
+    /// # Errors
+    /// [`Error::InvalidArgument`] if the queues' names select different environments.
     pub async fn follow(&self, jobs: &[FollowedJob], wait: Duration) -> Result<Vec<JobNews>, Error> {
+        let path_of = |queue: &str| self.client.collection_in(split_job_queue(queue).0, "jobs");
+        let path = path_of(jobs.first().map_or("", |job| job.queue.as_str()));
+        if let Some(other) = jobs.iter().find(|job| path_of(&job.queue) != path) {
+            return Err(Error::InvalidArgument {
+                field: "queue",
+                value: other.queue.clone(),
+                expected: "a name that selects the same environment as the first job's",
+            });
+        }
+        let jobs: Vec<_> = jobs
+            .iter()
+            .map(|job| FollowedJob { queue: split_job_queue(&job.queue).1.to_owned(), ..job.clone() })
+            .collect();
         let body = json!({ "jobs": jobs, "wait": wire::render_duration(wait) });
-        let call = self.environment_verb("follow", &body).within(Client::long_poll_timeout(wait));
+        let call =
+            Call::harmless(&format!("{path}:follow")).json(&body).within(Client::long_poll_timeout(wait));
         Ok(self.idempotent::<Followed>(call).await?.jobs)
     }
 }

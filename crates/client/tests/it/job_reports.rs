@@ -47,6 +47,12 @@ async fn a_viewer_gets_a_reported_chunk_once() {
     assert_eq!((chunk.kind, chunk.data.unwrap().get()), (JobEventType::Chunk, "null"));
     followed[0].after = Some(chunk.id);
     assert!(jobs.follow(&followed, Duration::ZERO).await.unwrap().is_empty());
+
+    let [own] = followed;
+    let mixed = [FollowedJob::new("orgs/a/projects/b/envs/c/jobQueues/q", &own.id), own];
+    assert!(jobs.follow(&mixed[..1], Duration::ZERO).await.is_err());
+    let refused = jobs.follow(&mixed, Duration::ZERO).await;
+    assert!(matches!(refused, Err(millpond_client::Error::InvalidArgument { field: "queue", .. })));
 }
 
 #[tokio::test]

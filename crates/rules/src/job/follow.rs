@@ -26,6 +26,9 @@ use crate::stamp::{Stamp, mix};
 use crate::state::Core;
 use crate::time::Timestamp;
 
+/// The bytes of streams and logs after which a poll that has news loads no more.
+const LOADED_BYTES_MAX: u64 = 4 * FOLLOWED_BYTES;
+
 /// A job of [`crate::JobCommand::Follow`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct FollowedJob {
@@ -148,9 +151,13 @@ impl Transaction<'_> {
         // One large chunk or output can exceed its share, so each poll starts at another job.
         let first = mix(call.0) as usize % viewers.len().max(1);
         viewers.rotate_left(first);
+        let (loaded_max, mut has_missed) = (self.charge.loaded + LOADED_BYTES_MAX, false);
         self.each(viewers, |transaction, (index, viewer)| {
-            if transaction.charge.returned < FOLLOWED_BYTES {
-                poll.news.extend(viewer.read(transaction, &poll.lines, share)?.map(|news| (index, news)));
+            // A poll that may go on to wait must look at every job.
+            let has_enough = transaction.charge.loaded > loaded_max && (has_missed || !poll.news.is_empty());
+            if transaction.charge.returned < FOLLOWED_BYTES && !has_enough {
+                let news = viewer.read(transaction, &poll.lines, share).inspect_err(|_| has_missed = true)?;
+                poll.news.extend(news.map(|news| (index, news)));
             }
             Ok(())
         })?;

@@ -269,6 +269,7 @@ impl Transaction<'_> {
     /// Cancels a rejected job whose sender cannot receive an error, with the reason as its output.
     pub(super) fn mark_refused(&mut self, job: &mut Job, refusal: Refusal) {
         self.set_output(job, Some(&refusal.output()));
+        job.edit().gave_way = true;
         self.finish_as(job, DeliveryState::Cancelled, Some(DeadReason::Refused));
     }
 }

@@ -15,6 +15,10 @@ use crate::time::Timestamp;
 
 /// The precision with which a viewer's estimated start is kept up to date.
 const START_PRECISION: Duration = Duration::from_secs(5);
+/// The longest line that is counted again for each new job.
+const SHORT_LINE_MAX: usize = 64;
+/// The time for which new jobs are taken to be at the end of a longer one.
+const RECOUNT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A ready job's place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,8 +59,9 @@ impl Line {
     }
 
     fn covers(&self, job: &Job, now: Timestamp) -> bool {
+        let is_too_soon = self.ahead.len() > SHORT_LINE_MAX && now < self.at.plus(RECOUNT_INTERVAL);
         now < self.at.plus(POSITION_INTERVAL)
-            && (self.is_capped() || self.ahead.contains_key(&job.delivery.entered))
+            && (is_too_soon || self.is_capped() || self.ahead.contains_key(&job.delivery.entered))
     }
 }
 
@@ -80,7 +85,7 @@ impl Lines {
         Some(Position {
             ahead: counted.unwrap_or(line.ahead.len() as u32),
             is_capped: counted.is_none() && line.is_capped(),
-            is_estimated: line.is_estimated,
+            is_estimated: line.is_estimated || (counted.is_none() && !line.is_capped()),
             start_at: line.pace.zip(counted).map(|(pace, ahead)| line.at.plus(pace * (ahead + 1))),
         })
     }

@@ -7,9 +7,6 @@ use crate::job::limits::SUCCESSORS_MAX;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobId, JobState};
 
-/// The most that the output of a replaced job can have.
-const REPLACEMENT_BYTES_MAX: u64 = 256;
-
 /// The output of a job that was cancelled in favour of another.
 #[derive(Deserialize)]
 struct Replacement {
@@ -18,6 +15,7 @@ struct Replacement {
 }
 
 impl Transaction<'_> {
+    /// Returns `None` also if the successor is gone, since the end of its predecessor is not the result.
     pub(super) fn last_successor(&mut self, name: &str, id: JobId) -> Step<Option<Job>> {
         let Some(mut job) =
             self.job_or_heir(name, id)?.map_or_else(|| self.merged_job(name, id), |job| Ok(Some(job)))?
@@ -25,10 +23,11 @@ impl Transaction<'_> {
             return Ok(None);
         };
         for _ in 0..SUCCESSORS_MAX {
-            let Some(next) = self.replacement_of(&job)? else { break };
+            let Some(id) = self.replacement_of(&job)? else { break };
+            let Some(next) = self.replacing_job(&job, id)? else { return Ok(None) };
             job = next;
         }
-        Ok(Some(job))
+        Ok(job.row.redriven_as().is_none().then_some(job))
     }
 
     fn merged_job(&mut self, name: &str, id: JobId) -> Step<Option<Job>> {
@@ -36,8 +35,8 @@ impl Transaction<'_> {
         self.merged_into(queue.queue, id)?.map_or(Ok(None), |other| self.job_or_heir(name, other))
     }
 
-    fn replacement_of(&mut self, job: &Job) -> Step<Option<Job>> {
-        if job.state() != JobState::Cancelled || job.row.output_bytes > REPLACEMENT_BYTES_MAX {
+    fn replacement_of(&mut self, job: &Job) -> Step<Option<JobId>> {
+        if job.state() != JobState::Cancelled || !job.row.gave_way {
             return Ok(None);
         }
         let output = self.text_to_copy(&job.entry("output"), job.row.output_bytes)?;
@@ -48,7 +47,15 @@ impl Transaction<'_> {
             "duplicate_key" | "policy" | "throttled" => job.row.flow.is_none(),
             _ => false,
         });
+        Ok(replacement.map(|replacement| replacement.existing_id))
+    }
+
+    fn replacing_job(&mut self, job: &Job, id: JobId) -> Step<Option<Job>> {
+        // A job that was created after the replacement has only reused the ID.
+        if self.load_id(&job.queue, id)?.is_some_and(|other| other.delivery.sent_at > job.delivery.due_at) {
+            return Ok(None);
+        }
         let name = self.core.name_of(job.queue.queue);
-        replacement.map_or(Ok(None), |replacement| self.job_or_heir(&name, replacement.existing_id))
+        self.job_or_heir(&name, id)
     }
 }

@@ -226,6 +226,9 @@ pub struct JobRow {
     /// The digest of its progress, which spares viewers a read; 0 if it has only a log. Version 0.4 did not record this.
     #[serde(skip_serializing_if = "is_default")]
     pub progress_digest: Option<u32>,
+    /// Whether its last end was in favour of the job that its output names. A worker can write such an output too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub gave_way: bool,
 }
 
 impl JobRow {

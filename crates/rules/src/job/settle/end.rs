@@ -126,6 +126,9 @@ impl Transaction<'_> {
             // If it is queued again, it has to run in order to reopen them.
             next.forget_suspension(self.now);
         }
+        if job.row.gave_way != matches!(end, End::Replaced(..)) {
+            next.edit().gave_way = !job.row.gave_way;
+        }
         self.finish_as(&mut next, state, reason);
         if self.save(Some(job), Some(&next))?.is_some() {
             return Ok(false);
@@ -209,7 +212,11 @@ impl Transaction<'_> {
         if keep == Span::ZERO {
             return Timestamp::NEVER;
         }
-        if keep < RESULT_KEPT_FOR && self.core.jobs.waiters.awaits(job.queue.queue, job.row.id, self.now) {
+        // After a restart, the worker of a stream can reconnect before its viewers.
+        if keep < RESULT_KEPT_FOR
+            && (job.row.stream.is_some()
+                || self.core.jobs.waiters.awaits(job.queue.queue, job.row.id, self.now))
+        {
             keep = RESULT_KEPT_FOR;
         }
         // The job must stay for as long as it holds its deduplication key.

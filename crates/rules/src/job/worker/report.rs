@@ -110,7 +110,9 @@ fn shortened(line: &str) -> Box<str> {
 impl Transaction<'_> {
     pub(in crate::job) fn report(&mut self, name: &str, new: &NewReport) -> Step<JobOutcome> {
         let job = self.store_report(self.core.job_queue(name)?, new)?;
-        if self.core.space_exhausted && job.is_some() && !new.chunks.is_empty() {
+        if self.core.space_exhausted
+            && self.writes.entries.values().any(|value| matches!(value, Some(JobValue::Page(_))))
+        {
             return Err(Rejection::StorageFull.into());
         }
         // An empty result tells the worker that its lease has ended.

@@ -81,6 +81,46 @@ async fn a_viewer_follows_a_supersession_and_a_debounce() {
 }
 
 #[tokio::test]
+async fn an_error_that_names_another_job_does_not_lead_to_it() {
+    let jobs = Jobs::with(json!({})).await;
+    let [other, job] = [jobs.started_job().await, jobs.started_job().await];
+    let output = json!({ "reason": "policy", "existing_id": other["id"] });
+    jobs.end_run("fail", &job, json!({ "output": output })).await;
+    assert!(jobs.settle("cancel", &job["id"]).await);
+    assert_eq!(Viewer::of(&job["id"]).poll(&jobs, "0s").await["events"][0]["state"], "cancelled");
+}
+
+#[tokio::test]
+async fn a_deleted_successor_is_missing_even_if_its_id_is_reused() {
+    let jobs = Jobs::with(json!({})).await;
+    let debounced = json!({ "singleton_key": "k", "debounce_delay": "0s" });
+    let mut viewer = Viewer::of(&jobs.send(debounced.clone()).await);
+    let first = jobs.next_job().await;
+    let successor = jobs.send(debounced).await;
+    jobs.end_run("fail", &first, json!({})).await;
+    assert!(jobs.settle("delete", &successor).await);
+    assert_eq!(viewer.poll(&jobs, "0s").await["error"]["code"], "job_not_found");
+    jobs.pass(1).await;
+    jobs.send(json!({ "id": successor })).await;
+    assert_eq!(viewer.poll(&jobs, "0s").await["error"]["code"], "job_not_found");
+    for verb in ["resume", "cancel"] {
+        assert!(jobs.settle(verb, &first["id"]).await);
+    }
+    assert_eq!(viewer.poll(&jobs, "0s").await["events"][0]["state"], "cancelled");
+}
+
+#[tokio::test]
+async fn a_long_line_is_not_counted_again_for_each_new_job() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.call("send", json!({ "jobs": vec![json!({}); 100] })).await.ok();
+    position(&jobs, &jobs.send(json!({})).await).await;
+    let id = jobs.send(json!({})).await;
+    assert_eq!(pick(&position(&jobs, &id).await, "ahead estimated"), json!([101, true]));
+    jobs.pass(1).await;
+    assert_eq!(pick(&position(&jobs, &id).await, "ahead estimated"), json!([101, null]));
+}
+
+#[tokio::test]
 async fn a_job_outlasts_its_delete_after_between_two_polls() {
     let jobs = Jobs::with(json!({ "delete_after": "0.001s" })).await;
     let job = jobs.started_job().await;
@@ -89,6 +129,15 @@ async fn a_job_outlasts_its_delete_after_between_two_polls() {
     jobs.end_run("complete", &job, json!({})).await;
     jobs.pass(9).await;
     assert_eq!(viewer.poll(&jobs, "0s").await["done"], true);
+}
+
+#[tokio::test]
+async fn a_stream_outlasts_its_delete_after_for_a_viewer_that_has_yet_to_connect() {
+    let jobs = Jobs::with(json!({ "delete_after": "0.001s" })).await;
+    let job = jobs.started_job().await;
+    jobs.end_run("complete", &job, json!({ "report": { "number": 1, "chunks": [{ "data": "a" }] } })).await;
+    jobs.pass(9).await;
+    assert_eq!(Viewer::of(&job["id"]).poll(&jobs, "0s").await["events"][0]["data"], "a");
 }
 
 #[tokio::test]

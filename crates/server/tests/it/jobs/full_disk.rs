@@ -98,6 +98,17 @@ async fn a_report_that_has_no_room_does_not_fail_its_settlement() {
 }
 
 #[tokio::test]
+async fn stored_chunks_can_be_repeated() {
+    let disk = MemoryDisk::default();
+    let jobs = on_disk(&disk).await;
+    let job = jobs.started_job().await;
+    jobs.emit(&job, 1, json!([{ "data": 1 }])).await;
+    set_exhausted(&jobs, &disk, true).await;
+    jobs.emit(&job, 1, json!([{ "data": 1 }])).await;
+    assert_eq!(Viewer::of(&job["id"]).text(&jobs).await, json!([1]));
+}
+
+#[tokio::test]
 async fn the_last_chunks_of_a_settlement_become_a_gap() {
     let disk = MemoryDisk::default();
     let jobs = on_disk(&disk).await;
