@@ -52,10 +52,13 @@ impl Transaction<'_> {
 
     fn replacing_job(&mut self, job: &Job, id: JobId) -> Step<Option<Job>> {
         // A job that was created after the replacement has only reused the ID.
-        if self.load_id(&job.queue, id)?.is_some_and(|other| other.delivery.sent_at > job.delivery.due_at) {
+        let named = self.load_id(&job.queue, id)?;
+        if named.as_ref().is_some_and(|other| other.delivery.sent_at > job.delivery.due_at) {
             return Ok(None);
         }
         let name = self.core.name_of(job.queue.queue);
-        self.job_or_heir(&name, id)
+        // An older heir, which can be `job` itself, continues an earlier job with that ID.
+        let is_successor = |next: &Job| named.is_some() || next.delivery.entered > job.delivery.entered;
+        Ok(self.job_or_heir(&name, id)?.filter(is_successor))
     }
 }
