@@ -3,6 +3,7 @@
 const ROWS = [
   'base',
   'wire',
+  'codec',
   'tracing',
   'attached',
   'http',

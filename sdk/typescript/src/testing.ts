@@ -79,9 +79,10 @@ export class TestServer {
       open: () => Promise.resolve(connectToSocket(socket))
     }
     app?.redirect(target)
-    this.client = Millpond.over(new LazyConnection(target))
+    const codec = app?.registry.session.connection.codec
+    this.client = Millpond.over(new LazyConnection(target), codec)
     this.url = `unix:${socket}`
-    this.#inspector = Millpond.over(connectToSocket(socket))
+    this.#inspector = Millpond.over(connectToSocket(socket), codec)
     this.#clients = app ? [this.client, app] : [this.client]
     this.#discard = discard
     for (const { registry } of this.#clients) registry.failRefusedInput()

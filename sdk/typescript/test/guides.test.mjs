@@ -125,3 +125,14 @@ follow('schedule-jobs', async () => {
 follow('run-jobs-in-order', async () => {
   assert.deepEqual(await payloads(client.jobQueue('orders').fetch({ maxJobs: 2 })), ['charge'])
 })
+
+test('encrypt-job-data', { timeout }, async (t) => {
+  const [old, next] = ['a', 'b'].map((id) => `${id}:${Buffer.alloc(32, id).toString('base64')}`)
+  process.env.JOB_KEYS = old
+  const { encryption } = await runProgram(t, read('encrypt-job-data'))
+  const [{ $encoded }] = await payloads(client.jobQueue('greet').findJobs())
+  const rotated = encryption(`${next},${old}`)
+  assert.equal(await rotated.decode($encoded), '"Ada"')
+  assert.equal(await encryption(next).decode(await rotated.encode('"é"')), '"é"')
+  await assert.rejects(encryption(next).decode($encoded), /no key a/)
+})

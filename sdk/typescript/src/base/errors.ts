@@ -25,7 +25,7 @@ export class MillpondError extends Error {
   /**
    * A server error code such as `queue_not_found`, or one of the SDK's own: `unreachable`, `connection_lost`,
    * `unexpected_response`, `attach_failed`, `closed`, `job_failed`, `job_cancelled`, `result_timeout`,
-   * `output_unavailable`, `invalid_middleware`, or the reason that a handler was aborted.
+   * `output_unavailable`, `invalid_middleware`, `codec_failed`, or the reason that a handler was aborted.
    */
   readonly code: string
   /** The HTTP status, if there was a response. */

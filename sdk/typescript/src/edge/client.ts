@@ -2,8 +2,10 @@
 
 import type { ConnectOptions } from '../base/connect-options.js'
 import { invalidField, refuseUnknown } from '../base/errors.js'
+import type { Codec } from '../codec/envelope.js'
+import { checkCodec, withCodec } from '../http/codec-connection.js'
 import { FetchTransport } from '../http/fetch-transport.js'
-import { HttpConnection } from '../http/http-connection.js'
+import { HttpConnection, type Connection } from '../http/http-connection.js'
 import { checkApiKey, checkConnectOptions, checkFetchable, parseUrl } from '../http/options.js'
 import { SenderQueues } from '../tasks/sender-queues.js'
 import { checkTaskName, JOB, QUEUE, sendSettingsOf, type SendSettings } from '../tasks/sending.js'
@@ -11,7 +13,7 @@ import type { InputOf, StandardSchema } from '../wire/schema.js'
 import type { SignalSchemas } from '../wire/step-types.js'
 import { Task, type TaskOptions } from './task.js'
 
-const CLIENT_OPTIONS = ['url', 'apiKey', 'environment', 'requestTimeoutMs', 'onWarning']
+const CLIENT_OPTIONS = ['url', 'apiKey', 'environment', 'requestTimeoutMs', 'onWarning', 'codec']
 const TASK_OPTIONS = [...new Set(['schema', 'signals', ...JOB, ...QUEUE])]
 
 export interface ClientOptions extends Pick<ConnectOptions, 'environment' | 'requestTimeoutMs'> {
@@ -19,12 +21,14 @@ export interface ClientOptions extends Pick<ConnectOptions, 'environment' | 'req
   url: string
   /** Access key. Default: none. */
   apiKey?: string
+  /** Encodes inputs, results, step results, signals, progress and chunks, for example to encrypt them. Default: none. */
+  codec?: Codec
   /** Called when a declared option does not apply, and when a large integer is rounded. Default: `console.warn`. */
   onWarning?: ConnectOptions['onWarning']
 }
 
 export class Millpond {
-  readonly #connection: HttpConnection
+  readonly #connection: Connection
   readonly #settings = new Map<string, SendSettings>()
   readonly #queues: SenderQueues
 
@@ -34,10 +38,12 @@ export class Millpond {
     checkFetchable(options?.url)
     checkConnectOptions(options)
     checkApiKey(options.apiKey)
+    checkCodec(options.codec)
     const { origin, pathname } = parseUrl(options.url)
     const onWarning = options.onWarning ?? ((message: string) => console.warn(message))
     const base = pathname.replace(/\/+$/, '')
-    this.#connection = new HttpConnection(new FetchTransport(origin), base, { ...options, onWarning })
+    const settings = { ...options, onWarning }
+    this.#connection = withCodec(new HttpConnection(new FetchTransport(origin), base, settings), settings)
     this.#queues = new SenderQueues(this.#connection, (name) => this.#settings.get(name))
   }
 

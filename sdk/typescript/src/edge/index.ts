@@ -2,6 +2,7 @@
 
 export { MillpondError, type Effect } from '../base/errors.js'
 export { newJobId } from '../base/ids.js'
+export { CodecError, type Codec } from '../codec/envelope.js'
 export type * from '../follow/types.js'
 export type { JobHandle } from '../tasks/handle.js'
 export type { Json, StandardSchema } from '../wire/schema.js'

@@ -1,6 +1,7 @@
 /** A job's events. The next page is requested once the reader has taken the last, so a slow one buffers one page. */
 
 import { invalidField, refuseUnknown } from '../base/errors.js'
+import { checkDecoded } from '../codec/bodies.js'
 import type { JobAddress } from '../wire/types.js'
 import { Polls } from './polls.js'
 import { throwIfRefused, type Cursor, type News, type Requester } from './request.js'
@@ -37,6 +38,7 @@ export async function* eventPages(
   let news = first ?? (await polls.next({ queue, id, after }, true, signal))
   for (;;) {
     throwIfRefused(news)
+    checkDecoded(news)
     const { events = [] } = news
     after = events.at(-1)?.id ?? after
     if (events.length > 0) yield events

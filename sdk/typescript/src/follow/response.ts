@@ -2,6 +2,7 @@
 
 import { now, until } from '../base/timers.js'
 import { hasCode, invalidField } from '../base/errors.js'
+import { checkDecoded } from '../codec/bodies.js'
 import { isOutage, isProxyPage } from '../http/retry.js'
 import type { JobAddress } from '../wire/types.js'
 import { eventPages } from './events.js'
@@ -27,6 +28,7 @@ export async function eventsResponse(connection: Requester, job: JobAddress, req
     // A client is closed while its process shuts down, and another one then serves the browser.
     if (!isOutage(error) && !isProxyPage(error) && !hasCode(error, 'closed')) throw error
   }
+  checkDecoded(first)
   if (first?.done && !first.events?.length) return empty(204)
   return new Response(bodyOf(connection, cursor, request, first), { headers: HEADERS })
 }

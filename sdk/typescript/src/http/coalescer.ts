@@ -281,5 +281,8 @@ function countOfOneKind<I, Result>(calls: readonly Call<I, Result>[], maximum: n
 
 function mayConcernOneItem(error: unknown): boolean {
   if (!(error instanceof MillpondError)) return false
-  return [400, 404, 409, 413, 422].includes(error.status ?? 0) || ['byte_limit', 'message_limit'].includes(error.code)
+  return (
+    [400, 404, 409, 413, 422].includes(error.status ?? 0) ||
+    ['byte_limit', 'message_limit', 'codec_failed'].includes(error.code)
+  )
 }

@@ -5,6 +5,7 @@ import { now, sleep } from '../base/clock.js'
 import { warn, type ConnectOptions } from '../base/connect-options.js'
 import { hasCode, invalidField, messageOf, MillpondError } from '../base/errors.js'
 import { IS_WORKERD } from '../base/runtime.js'
+import { BYTES_PER_REQUEST } from '../wire/request-limits.js'
 import { combinableTarget, Combiner } from './combiner.js'
 import type { Exchanger } from './exchange.js'
 import { FetchTransport } from './fetch-transport.js'
@@ -112,8 +113,9 @@ export function reachesServer(connection: Connection): Promise<boolean> {
   return server.probe
 }
 
-/** Returns whether a proxy refused a request for its size, so that a smaller one may pass. */
-export function isRefusedByProxy(error: unknown): boolean {
+/** Returns whether a request was refused for its size, by a proxy or once encoded, so that a smaller one may pass. */
+export function isTooLarge(error: unknown): boolean {
+  if (hasCode(error, 'payload_too_large')) return error.limit === String(BYTES_PER_REQUEST)
   return hasCode(error, 'unexpected_response') && error.status === 413
 }
 

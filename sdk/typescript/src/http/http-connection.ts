@@ -5,6 +5,7 @@ import type { ConnectOptions } from '../base/connect-options.js'
 import { hasCode, invalidField, MillpondError } from '../base/errors.js'
 import { now, sleep } from '../base/timers.js'
 import { VERSION } from '../base/version.js'
+import type { Codec } from '../codec/envelope.js'
 import { withoutTracing } from '../tracing/api.js'
 import type { Endpoint, Exchanger, Method, Request } from './exchange.js'
 import { ENVIRONMENT } from './options.js'
@@ -43,6 +44,8 @@ export interface RequestOptions {
   body?: unknown
   /** The body as JSON text, instead of `body`. */
   json?: string
+  /** Whether the caller has already applied the connection's codec to the body. */
+  encoded?: boolean
   query?: Record<string, string | number | boolean | undefined>
   /**
    * Cancels the call, which then rejects with the signal's reason. If the server had already responded, the call
@@ -85,6 +88,8 @@ export interface Connection {
   readonly requestTimeoutMs: number | undefined
   /** The server's PostgreSQL schema, if the application named it. */
   readonly databaseSchema?: string
+  /** The codec that `request` applies to bodies. A call in SQL must apply it itself. */
+  readonly codec?: Codec
   /** Returns how another thread can reach the server. */
   route(): Promise<Route>
   /** Returns the deadline of a call that starts now. */
@@ -168,6 +173,8 @@ export class HttpConnection implements Connection {
     try {
       await this.request('GET', '/queues', { query: { page_size: 1 } })
     } catch (error) {
+      // A key that may not list queues may not create an environment either.
+      if (hasCode(error, 'credential_scope')) return
       if (!hasCode(error, 'environment_not_found')) throw error
       await this.call('POST', `${this.#root}/${parent}`, { query: { env_id: id }, idempotent: true })
     }

@@ -1,6 +1,7 @@
 /** The handlers of the native client: what they receive, and how their results become settlements. */
 
 import { checkFunction, invalidField, MillpondError } from '../base/errors.js'
+import { CodecError, decodingError } from '../codec/envelope.js'
 import type { RunningAttempt } from '../send/middleware.js'
 import { failureOf } from '../wire/failure.js'
 import type { Steps, Waits } from '../wire/step-types.js'
@@ -107,7 +108,13 @@ export type BatchHandler<Data, Output, Context = HandlerContext> = (
   context: Context
 ) => void | PromiseSettledResult<Output>[] | Promise<void | PromiseSettledResult<Output>[]>
 
-/** @internal `completion` returns the settlement for the handler's result. */
+/** @internal Returns the error that leaves an undecodable job to another worker, or nothing to fail its attempt. */
+export type Postpone = (lease: Lease<ActiveJob>, error: CodecError) => Promise<Error | undefined> | undefined
+
+/**
+ * @internal `completion` returns the settlement for the handler's result. Without a codec or `postpone`, which tasks
+ * have, the handler gets an encoded payload as it is stored.
+ */
 export function jobKind<Data>(
   session: Session,
   handler: (
@@ -115,14 +122,23 @@ export function jobKind<Data>(
     context: WorkContext & Steps & Waits & Calls & Emitter,
     steps: HandlerSteps
   ) => unknown,
-  completion = (output: unknown): Settlement => ({ verb: 'complete', output })
+  completion = (output: unknown): Settlement => ({ verb: 'complete', output }),
+  postpone?: Postpone
 ): WorkerKind<ActiveJob> {
   const { connection, middleware } = session
   const run: WorkerKind<ActiveJob>['run'] = async (leases, attempt) => {
     const lease = leases[0] as Lease<ActiveJob<Data>>
     const { job } = lease
     const openJournal = () => new LeaseJournal(session, attempt, (journal) => new CallRequests(session, lease, journal))
-    const steps = new HandlerSteps(openJournal, job.stepCount || job.hasInput ? await openJournal().load() : undefined)
+    let steps: HandlerSteps
+    try {
+      const undecoded = (connection.codec ?? postpone) && decodingErrorOf(job)
+      if (undecoded) throw undecoded
+      steps = new HandlerSteps(openJournal, job.stepCount || job.hasInput ? await openJournal().load() : undefined)
+    } catch (error) {
+      if (!(error instanceof CodecError)) throw error
+      return [rejection((await postpone?.(lease, error)) ?? error)]
+    }
     const { step, sleepFor, sleepUntil, receiveSignal, call, callAll, race, sleep, waitForSignal } = steps.calls
     // A spread is slower.
     const context = withSignal<WorkContext & Steps & Waits & Calls & Emitter>(attempt, {
@@ -184,7 +200,21 @@ export function batchKind<Data>(
       return Array<Settlement>(leases.length).fill(rejection(reason))
     }
   }
-  return { ...NATIVE_KIND, run, announce: announcer(false) }
+  return { ...NATIVE_KIND, run: session.connection.codec ? withoutUndecoded(run) : run, announce: announcer(false) }
+}
+
+function decodingErrorOf({ data, source }: ActiveJob): CodecError | undefined {
+  return decodingError(data) ?? decodingError(source?.output)
+}
+
+/** Fails the jobs of a batch that cannot be decoded, and runs the others. */
+function withoutUndecoded(run: WorkerKind<ActiveJob>['run']): WorkerKind<ActiveJob>['run'] {
+  return async (leases, attempt) => {
+    const errors = leases.map(({ job }) => decodingErrorOf(job))
+    const decoded = leases.filter((_, index) => !errors[index])
+    const settlements = decoded.length > 0 ? await run(decoded, attempt) : []
+    return errors.map((error) => (error ? rejection(error) : (settlements.shift() as Settlement)))
+  }
 }
 
 function subjectOf(attempt: Attempt<ActiveJob>, leases: Lease<ActiveJob>[]): RunningAttempt {
@@ -246,8 +276,10 @@ function positionsAfterReordering(jobs: ActiveJob[], leases: Lease[]): number[] 
 function settlementsOf(result: void | PromiseSettledResult<unknown>[], leases: Lease[]): Settlement[] {
   if (result === undefined) return leases.map(() => ({ verb: 'complete' }))
   const valid = (outcome?: { status?: string }) => outcome?.status === 'fulfilled' || outcome?.status === 'rejected'
+  // The error is stored, so it must not quote what a codec would hide.
+  const shown = typeof result === 'object' ? result : `a ${typeof result}`
   if (!Array.isArray(result) || result.length !== leases.length || !result.every(valid))
-    throw invalidField("the handler's result", result, `undefined or ${leases.length} results of Promise.allSettled`)
+    throw invalidField("the handler's result", shown, `undefined or ${leases.length} results of Promise.allSettled`)
   return result.map((outcome) =>
     outcome.status === 'fulfilled' ? { verb: 'complete', output: outcome.value } : rejection(outcome.reason)
   )

@@ -3,6 +3,7 @@
 import { randomUUID } from 'node:crypto'
 
 import { errorText } from '../base/error-text.js'
+import { invalidField } from '../base/errors.js'
 import { retryKey } from '../base/ids.js'
 import { call, type CallOptions } from '../http/api.js'
 import { checkRequestTimeout, type Connection, type RequestOptions } from '../http/connection.js'
@@ -122,6 +123,13 @@ export class Queue<Data = unknown> {
     const query = { delayMs, priority, ttlMs }
     const fieldPrefix = /^events\[\d+\]\./
     if (idempotencyKey !== undefined) {
+      if (this.#connection.codec) {
+        throw invalidField(
+          'idempotencyKey',
+          idempotencyKey,
+          'none with a codec, because a repeat must have the same bytes'
+        )
+      }
       const request = {
         query,
         idempotencyKey,

@@ -1,6 +1,7 @@
 /** Reads the parents and children of a job in a flow. */
 
 import { MillpondError, refuseUnknown } from '../base/errors.js'
+import { decodingError } from '../codec/envelope.js'
 import { call, pages } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
 import { jobPath } from '../wire/paths.js'
@@ -37,12 +38,13 @@ export async function readParentOutputs<Outputs>(connection: Connection, job: Jo
   return Object.defineProperties({}, Object.fromEntries(entries)) as Outputs
 }
 
-/** A missing output throws when it is read, so that a child which needs only the others still runs. */
+/** A missing or undecodable output throws when it is read, so that a child which needs only the others still runs. */
 function outputProperty({ id, ref = id, output, outputError }: Relative): PropertyDescriptor {
   const visible = { enumerable: true, configurable: true }
-  if (outputError === undefined) return { ...visible, writable: true, value: output }
+  const error = outputError === undefined ? decodingError(output) : outputNotStored(id, outputError, `parent ${ref}`)
+  if (!error) return { ...visible, writable: true, value: output }
   const get = () => {
-    throw outputNotStored(id, outputError, `parent ${ref}`)
+    throw error
   }
   return { ...visible, get }
 }

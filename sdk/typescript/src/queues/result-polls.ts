@@ -2,6 +2,7 @@
 
 import { checkInteger, MillpondError, refuseUnknown } from '../base/errors.js'
 import { now, sleep, TIMER_MAX_MS } from '../base/timers.js'
+import { throwIfEncoded } from '../codec/envelope.js'
 import type { Connection } from '../http/connection.js'
 import { isOutage, RETRY_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
 import { duration } from '../wire/convert.js'
@@ -86,12 +87,13 @@ export function endOf(options: ResultOptions, startedAt: number): number {
 
 function outputOf({ id, output, output_error: outputError }: Job): unknown {
   if (outputError !== undefined) throw outputNotStored(id, outputError)
+  throwIfEncoded(output)
   return output
 }
 
 /** Returns the error for a completed job that has an `output_error`. `subject` names the job in the message. */
 export function outputNotStored(id: string, outputError: string, subject = `job ${id}`): MillpondError {
-  const message = `${subject} completed, but its output could not be stored: ${outputError}`
+  const message = `${subject} completed without its output: ${outputError}`
   return new MillpondError('output_unavailable', message, { value: id })
 }
 

@@ -5,6 +5,8 @@
 
 import { now } from '../base/clock.js'
 import { newJobId } from '../base/ids.js'
+import { encodeBody } from '../codec/bodies.js'
+import type { Codec } from '../codec/envelope.js'
 import { bodyOf, Coalescer, type Item, type Limits } from '../http/coalescer.js'
 import type { Connection } from '../http/connection.js'
 import { tryTimeoutMs } from '../http/retry.js'
@@ -32,6 +34,8 @@ interface NewJob extends Item {
   mayConflict: boolean
   generatedId: boolean
   hasContext: boolean
+  /** Whether the codec has been applied. Otherwise the connection does that. */
+  encoded?: boolean
 }
 
 interface Settling extends Item {
@@ -69,7 +73,8 @@ export class JobBatcher {
    */
   async sendAll(queue: string, jobs: readonly JobInput[], timeoutMs = this.#connection.requestTimeoutMs) {
     // Encoded first, so that data which is not JSON stores nothing, and encoding does not use up the timeout.
-    const encoded = jobs.map(newJob)
+    const { codec } = this.#connection
+    const encoded = codec ? await Promise.all(jobs.map((job) => encodedJob(codec, job))) : jobs.map(newJob)
     const deadline = timeoutMs === undefined ? undefined : now() + timeoutMs
     return sendInPages(encoded, JOB_LIMITS, {
       post: (page, after) => this.#postSend(queue, page, deadline, after),
@@ -109,7 +114,7 @@ export class JobBatcher {
   async #postJobs(queue: string, jobs: NewJob[], deadline?: number, after?: string): Promise<SendOutcome[]> {
     const body = bodyOf('jobs', jobs)
     const json = after ? `{"after":"${after}",${body.slice(1)}` : body
-    const request = { json, idempotent: true, retry: !after, deadline }
+    const request = { json, idempotent: true, retry: !after, deadline, encoded: jobs[0]?.encoded }
     const path = `${jobQueuePath(queue)}:send`
     const sending = this.#connection.request<JobsSent>('POST', path, request)
     const { results } = await sending.catch((error: unknown) => {
@@ -142,6 +147,10 @@ function newJob(job: JobInput): NewJob {
   const json = JSON.stringify(Object.assign({}, job, { id }))
   const mayConflict = (job.id ?? job.singleton_key ?? job.dedup_key ?? job.throttle) !== undefined
   return { id, json, mayConflict, generatedId: id !== job.id, hasContext: job.trace_context !== undefined }
+}
+
+async function encodedJob(codec: Codec, job: JobInput): Promise<NewJob> {
+  return { ...newJob((await encodeBody(codec, { job })).job), encoded: true }
 }
 
 function withoutContext(job: NewJob): NewJob {

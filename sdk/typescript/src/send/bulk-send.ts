@@ -5,7 +5,7 @@
 
 import { MillpondError } from '../base/errors.js'
 import { bodyOf, countThatFits, type Item, type Limits } from '../http/coalescer.js'
-import { isRefusedByProxy } from '../http/connection.js'
+import { isTooLarge } from '../http/connection.js'
 import type { SendOutcome } from '../wire/parts.js'
 
 export interface Poster<Job> {
@@ -33,7 +33,7 @@ export async function sendInPages<Job extends Item>(jobs: Job[], limits: Limits,
       results.push(...(await sending))
     } catch (error) {
       await ended
-      if (!isRefusedByProxy(error) || own.length === 1) throw partlySent(error, results.length)
+      if (!isTooLarge(error) || own.length === 1) throw partlySent(error, results.length)
       limits = { ...limits, bytes: Buffer.byteLength(bodyOf('jobs', own)) / 2 }
       page = pageAt(results.length)
       early = undefined

@@ -10,7 +10,7 @@ import type { Connection } from '../http/connection.js'
 import type { JobQueue } from '../queues/job-queue.js'
 import { readSurvivor } from '../queues/survivor.js'
 import { jobPath } from '../wire/paths.js'
-import { parse, type InputOf } from '../wire/schema.js'
+import { parse, withHiddenIssues, type InputOf } from '../wire/schema.js'
 import { declaredSchema } from '../wire/signals.js'
 import type { JobStep, RetryOptions, SentSignal, SignalOptions, SignalSchemas } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
@@ -103,7 +103,7 @@ export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalS
     data?: InputOf<Signals[Name]>,
     options?: SignalOptions
   ): Promise<SentSignal> {
-    const schema = declaredSchema(this.#signals, name)
+    const schema = withHiddenIssues(declaredSchema(this.#signals, name), this.#connection.codec !== undefined)
     if (schema)
       await parse(
         schema,

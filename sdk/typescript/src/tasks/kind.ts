@@ -3,7 +3,7 @@
 import { endOfTick } from '../base/clock.js'
 import { TerminalError } from '../base/errors.js'
 import { exactJson } from '../base/exact-json.js'
-import { jobKind } from '../queues/handler.js'
+import { jobKind, type Postpone } from '../queues/handler.js'
 import type { ActiveJob } from '../wire/types.js'
 import { announcer } from '../worker/announcer.js'
 import type { WorkerKind } from '../worker/attempt.js'
@@ -11,6 +11,7 @@ import { HeartbeatThread } from '../worker/heartbeat/thread.js'
 import { failure, NATIVE_KIND, outputErrorOf, withoutLoneSurrogates } from '../worker/native-kind.js'
 import type { Session } from '../worker/session.js'
 import type { Settlement } from '../worker/settlement.js'
+import type { RefusedInputs } from './refused-inputs.js'
 import type { RetryFilter } from './retry-filter.js'
 
 /** How a task treats its failed attempts. */
@@ -23,14 +24,17 @@ export interface FailureSettings {
 export function taskKind(
   session: Session,
   handler: Parameters<typeof jobKind>[1],
-  { logFailures, mayRetry }: FailureSettings
+  { logFailures, mayRetry }: FailureSettings,
+  refused?: RefusedInputs
 ): WorkerKind<ActiveJob> {
   // Each handler starts in a tick of its own. One that blocks would otherwise use up the timeouts of the others of its
   // fetch, and would do so before the heartbeat thread knows their leases.
   let turn = Promise.resolve()
   const nextTurn = () => (turn = turn.then(endOfTick))
+  const postpone: Postpone = (lease, error) =>
+    refused?.postpone(lease.job, { log: (line) => lease.reporter?.log(line) }, error)
   return {
-    ...jobKind(session, handler, completion),
+    ...jobKind(session, handler, completion, postpone),
     conclude: mayRetry && ((_, settlements) => Promise.resolve(settlements.map((each) => filtered(each, mayRetry)))),
     announce: announcer(logFailures),
     blocking: { thread: HeartbeatThread.of(session.connection), nextTurn },

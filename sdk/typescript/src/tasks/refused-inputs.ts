@@ -1,4 +1,4 @@
-/** Leaves a job whose input fails this worker's schema to a newer worker, as during a rolling deploy. */
+/** Leaves a job whose input fails this worker's schema or codec to a newer worker, as during a rolling deploy. */
 
 import { now } from '../base/clock.js'
 import { MillpondError } from '../base/errors.js'
@@ -27,7 +27,11 @@ export class RefusedInputs {
   }
 
   /** Returns the error that releases the job, or undefined if it has waited too long. */
-  async postpone(job: ActiveJob, { log }: JobContext, cause: MillpondError): Promise<SnoozeError | undefined> {
+  async postpone(
+    job: ActiveJob,
+    { log }: Pick<JobContext, 'log'>,
+    cause: MillpondError
+  ): Promise<SnoozeError | undefined> {
     const since = await this.#firstRefusal(job)
     // Both times are the server's.
     if (since && Number(job.startTime) - Number(since.time) >= WAIT_MAX_MS) return undefined

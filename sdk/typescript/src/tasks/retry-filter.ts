@@ -1,5 +1,6 @@
 /** The task options `retryOn` and `noRetryOn`. */
 
+import { CodecError } from '../codec/envelope.js'
 import { RetryAfterError } from '../worker/delays.js'
 import { classesOf } from '../worker/steps/checks.js'
 import type { ErrorClass } from '../worker/steps/types.js'
@@ -13,7 +14,7 @@ export function retryFilterOf(retryOn: unknown, noRetryOn: unknown): RetryFilter
   if (!allowed && !denied) return undefined
   return (error) => {
     try {
-      if (error instanceof RetryAfterError) return true
+      if (error instanceof RetryAfterError || error instanceof CodecError) return true
       return !(denied && matches(error, denied)) && (!allowed || matches(error, allowed))
     } catch {
       // A getter or a class's own `instanceof` threw, so nothing matched.

@@ -10,7 +10,7 @@ import type { TaskSender } from '../queues/job-batches/types.js'
 import { JobQueue } from '../queues/job-queue.js'
 import type { InTransaction } from '../transactions/index.js'
 import { segment } from '../wire/paths.js'
-import { asJson, isPromise, parse, type Json } from '../wire/schema.js'
+import { asJson, isPromise, parse, withHiddenIssues, type Json, type StandardSchema } from '../wire/schema.js'
 import type { SignalSchemas, Steps } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
 import { chunkJson } from '../worker/chunks.js'
@@ -121,6 +121,10 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     return this.#handler !== undefined
   }
 
+  get #schema(): StandardSchema | undefined {
+    return withHiddenIssues(this.settings.schema, this.registry.session.connection.codec !== undefined)
+  }
+
   /** Stores a job and returns its handle. With `db`, the job commits or rolls back with that transaction. */
   enqueue(...args: Arguments<Input, EnqueueOptions>): Promise<JobHandle<Json<Output>, Signals>>
   enqueue(input?: unknown, given?: EnqueueOptions): Promise<JobHandle<Json<Output>, Signals>> {
@@ -189,7 +193,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
 
   /** @internal Checks a payload before its send. Returns a promise only if the schema is asynchronous. */
   check(data: unknown, field: string, text?: string): Promise<unknown> | undefined {
-    const { schema } = this.settings
+    const schema = this.#schema
     // A validator may change its argument, and the worker would then transform it twice.
     const parsed = schema && parse(schema, JSON.parse(text ?? JSON.stringify(data)), this.#subject, field)
     return isPromise(parsed) ? parsed : undefined
@@ -204,7 +208,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   attempt(refused: RefusedInputs | undefined, job: T.ActiveJob, context: WorkContext, steps: HandlerSteps): unknown {
     steps.settings = this.settings
     const handle = (input: unknown) => this.#handler?.(input, taskJob(this.queue, job, context))
-    const { schema } = this.settings
+    const schema = this.#schema
     if (!schema) return handle(job.data)
     const refuse = async (error: unknown) => {
       // An error of the validator itself is retried.

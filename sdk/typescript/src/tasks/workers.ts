@@ -148,7 +148,7 @@ export class TaskWorkers {
     const { session, postponesRefusedInput } = this.#registry
     const onRefusal = (error: unknown) => defer(() => report(error))
     const refused = postponesRefusedInput ? new RefusedInputs(task.queue, onRefusal) : undefined
-    const kind = taskKind(session, task.attempt.bind(task, refused), task.settings)
+    const kind = taskKind(session, task.attempt.bind(task, refused), task.settings, refused)
     return Worker.start(session, task.name, kind, { ...task.settings.worker, onError, batchSize: 1 })
   }
 }

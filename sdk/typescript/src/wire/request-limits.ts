@@ -4,6 +4,10 @@
 export const JOBS_PER_REQUEST = 1000
 /** The maximum size of one request body. */
 export const BYTES_PER_REQUEST = 16 * 1024 * 1024
+/** The maximum size of a chunk's JSON. */
+export const CHUNK_BYTES_MAX = 64 * 1024
+/** The maximum size of the JSON of a job's progress. */
+export const PROGRESS_BYTES_MAX = 4096
 /** The longest wait of a fetch or a watch. */
 export const LONG_POLL_MS = 20_000
 export const LONG_POLL = `${LONG_POLL_MS / 1000}s`

@@ -4,6 +4,7 @@ import { MillpondError } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 
 const ISSUES_SHOWN = 5
+const HIDDEN_ISSUES = { issues: [{ message: 'the details are hidden, because the client has a codec' }] }
 
 /** A validator that implements https://standardschema.dev, such as a schema of zod, Valibot or ArkType. */
 export interface StandardSchema<Input = unknown, Output = Input> {
@@ -69,6 +70,14 @@ export function parse(schema: StandardSchema, data: unknown, subject: string, fi
       return missing.value
     })
   })
+}
+
+/** Returns the schema, which if `isHidden` reports no details: they can quote the value, and errors are stored unencoded. */
+export function withHiddenIssues(schema: StandardSchema | undefined, isHidden: boolean | undefined) {
+  if (!schema || !isHidden) return schema
+  const hide = (verdict: Verdict<unknown>) => (verdict.issues ? HIDDEN_ISSUES : verdict)
+  const validate = (value: unknown) => andThen(schema['~standard'].validate(value), hide)
+  return { '~standard': { version: 1, validate } } as StandardSchema
 }
 
 export function isPromise<T>(value: T | Promise<T>): value is Promise<T> {

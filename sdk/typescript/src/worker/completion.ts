@@ -6,6 +6,7 @@
 import { invalidField, refuseUnknown } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 import { checkJson, OUTPUT_BYTES_MAX } from '../transactions/checks.js'
+import { encodeInOrder } from '../transactions/encoding.js'
 import { type Db } from '../transactions/index.js'
 import { allowSqlSettlement } from '../transactions/sql.js'
 import { Transaction } from '../transactions/transaction.js'
@@ -63,6 +64,7 @@ export async function completeInTransaction(
   const transaction = new Transaction(connection, db)
   // JSON would turn it into null, which counts as no output.
   if (typeof output === 'number' && !Number.isFinite(output)) throw invalidField('output', output, 'a JSON value')
+  if (connection.codec) output = (await encodeInOrder(connection.codec, db, { output })).output
   checkJson('output', output, OUTPUT_BYTES_MAX)
   await allowSqlSettlement(connection, await transaction.queue(queue), (body) =>
     connection.request('POST', `${jobQueuePath(queue)}:fetch`, { body, idempotent: true })

@@ -2,6 +2,8 @@
 
 import { now } from '../base/clock.js'
 import { hasCode, MillpondError } from '../base/errors.js'
+import { storedError } from '../base/stored-error.js'
+import { CodecError } from '../codec/envelope.js'
 import { isTransient } from '../http/connection.js'
 import { pauseBeforeRetry, TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { AbortReason } from '../wire/generated.js'
@@ -270,6 +272,9 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
       const carried = carrying && (await carrying)
       return (carried ?? (await send())) ? settlement : undefined
     } catch (error) {
+      // Unlike a refusal of the output, this can pass, as when a key service is down.
+      if (verb === 'complete' && error instanceof CodecError)
+        return this.#store({ verb: 'fail', output: storedError(error), reason: error })
       // An older server cannot record the reason, and the completion matters more.
       if (settlement.outputError && hasCode(error, 'unknown_field')) return this.#store({ verb })
       if (settlement.resumeAfterMs && hasCode(error, 'unknown_field'))

@@ -11,6 +11,7 @@ import { wellFormedJson } from '../base/well-formed.js'
 import { reachesServer } from '../http/connection.js'
 import { isOutage, isProxyPage, persist, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
 import { isUnknownField } from '../http/server.js'
+import { PROGRESS_BYTES_MAX } from '../wire/request-limits.js'
 import { ChunkBuffer, type Chunk, type Origin } from './chunks.js'
 import type { Owner } from './owner.js'
 import type { LeasedJob } from './settlement.js'
@@ -29,7 +30,6 @@ const WAITS_MAX = 8
 /** How often a report may fail while heartbeats pass, as on a full disk, if the handler waits for its chunks. */
 const LONE_FAILURES_MAX = 8
 /** The server's limits. It would drop whatever a larger buffer held. */
-const PROGRESS_BYTES_MAX = 4096
 const LINE_BYTES_MAX = 4096
 const LOG_BYTES_MAX = 64 * 1024
 const LOG_LINES_MAX = 1000

@@ -2,7 +2,8 @@
 
 import { now } from '../../base/clock.js'
 import { MillpondError } from '../../base/errors.js'
-import { isRefusedByProxy, isTransient } from '../../http/connection.js'
+import { throwIfEncoded } from '../../codec/envelope.js'
+import { isTooLarge, isTransient } from '../../http/connection.js'
 import { tryTimeoutMs } from '../../http/retry.js'
 import { throughMiddleware } from '../../send/outgoing.js'
 import { withCarrier } from '../../tracing/carrier.js'
@@ -80,6 +81,7 @@ export class CallRequests implements ChildStore {
         untraced: true
       }
       const page = await this.#journal.persist(() => this.#session.connection.request<Outcomes>('GET', path, options))
+      for (const { output } of page.children) throwIfEncoded(output)
       yield page.children
       pageToken = page.next_page_token
     } while (pageToken)
@@ -132,7 +134,7 @@ export class CallRequests implements ChildStore {
     try {
       return this.#journal.stepOf(await this.#lease.persist(() => withTaskQueues(page, request)))
     } catch (error) {
-      if (canSplit && isRefusedByProxy(error)) return undefined
+      if (canSplit && isTooLarge(error)) return undefined
       throw error
     }
   }

@@ -44,8 +44,8 @@ export function fingerprint(queue: string, offered: NewJob<unknown>, sent: NewJo
   return { current: { digest: before.toString('hex') }, older: {} }
 }
 
-/** Adds the digest that a job would have over HTTP, because PostgreSQL reformats JSON. */
-export function forSql(numbering: Numbering | undefined, queue: string, sent: NewJob<unknown>): Numbering {
+/** Adds the digest of a job whose JSON the server does not get as it is: PostgreSQL reformats it, and a codec hides it. */
+export function withDigest(numbering: Numbering | undefined, queue: string, sent: NewJob<unknown>): Numbering {
   const digest = numbering?.current.digest ?? digestOf(queue, sent).toString('hex')
   const current = { ...numbering?.current, digest }
   return { current, older: current }

@@ -2,7 +2,7 @@
 
 import { MillpondError } from '../../base/errors.js'
 import { newJobId } from '../../base/ids.js'
-import { isRefusedByProxy } from '../../http/connection.js'
+import { isTooLarge } from '../../http/connection.js'
 import { isRecording, record } from '../../http/recording.js'
 import { throughMiddleware } from '../../send/outgoing.js'
 import { withCarrier } from '../../tracing/carrier.js'
@@ -15,7 +15,7 @@ import type { NewJob } from '../../wire/types.js'
 import type { Lease } from '../../worker/lease.js'
 import type { Session } from '../../worker/session.js'
 import { pagesOf, rethrowForPage, withTaskQueues, type CheckedJob } from './pages.js'
-import { fingerprint, forSql, type Numbering, type Repeats } from './repeats.js'
+import { fingerprint, withDigest, type Numbering, type Repeats } from './repeats.js'
 import type { BatchJobs, BatchReport, SkippedJob } from './types.js'
 
 export const SKIPPED_LISTED_MAX = 1000
@@ -114,7 +114,7 @@ export class Upload {
   #number(queue: string, offered: NewJob<unknown>, sent: NewJob<unknown>): Numbering | undefined {
     const { repeats, db } = this.#settings
     const numbering = sent.id ? fingerprint(queue, offered, sent) : repeats?.next(queue, offered, sent)
-    return db === undefined ? numbering : forSql(numbering, queue, sent)
+    return db === undefined && !this.#session.connection.codec ? numbering : withDigest(numbering, queue, sent)
   }
 
   /** Sends one request, or its halves if it is too large for the server or a proxy. */
@@ -147,7 +147,7 @@ export class Upload {
           connection.server.noteLacking('digest')
           return this.#post(page, jobs, seal, final)
         }
-        if (!canSplit || !isRefusedByProxy(error)) throw error
+        if (!canSplit || !isTooLarge(error)) throw error
       }
     }
     const half = jobs.length >> 1

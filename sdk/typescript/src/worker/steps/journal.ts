@@ -3,6 +3,7 @@
 import { now, until } from '../../base/clock.js'
 import { hasCode, isQueueGone, MillpondError, TerminalError } from '../../base/errors.js'
 import { wellFormedJson } from '../../base/well-formed.js'
+import { checkDecoded } from '../../codec/bodies.js'
 import { duration, fromWire } from '../../wire/convert.js'
 import type { JobStepResult } from '../../wire/generated.js'
 import type { ActiveJob } from '../../wire/types.js'
@@ -37,6 +38,10 @@ export class LeaseJournal implements Journal {
     this.children = childrenOf(this)
   }
 
+  get hidesValues(): boolean {
+    return this.#session.connection.codec !== undefined
+  }
+
   get timeoutMs(): number {
     return this.#attempt.owner.timeoutMs(this.job)
   }
@@ -62,6 +67,8 @@ export class LeaseJournal implements Journal {
     const options = { retry: false, untraced: true }
     const stored = await this.persist(() => this.#session.steps.read(this.#lease.queue, this.job.id, options))
     this.throwIfEnded()
+    // A signal matters only once a wait has taken it.
+    checkDecoded([stored.input, stored.steps.filter(({ kind }) => kind !== 'signal')])
     return stored
   }
 
@@ -129,16 +136,18 @@ export class LeaseJournal implements Journal {
     })
     const body = `${wellFormedJson(head).slice(0, -1)}${resultJson === undefined ? '' : `,"result":${resultJson}`}}`
     const response = await this.persist(() => this.#session.steps.store(this.#lease.queue, body))
-    const { outcome, step, retry_limit } = response
+    const { outcome, retry_limit } = response
     if (retry_limit !== undefined) this.job.retryLimit = retry_limit
+    const step = this.stepOf(response)
     if (step && outcome === 'stored' && resultJson !== undefined) step.result = JSON.parse(resultJson)
-    return this.stepOf(response)
+    return step
   }
 
   /** Returns the step of a response, or throws if the server has not stored it. */
   stepOf({ outcome, step, error }: JobStepResult): StoredStep {
     if (outcome === 'refused') throw new TerminalError(error)
     if (outcome === 'stale') this.#lose()
+    checkDecoded(step)
     return fromWire(step)
   }
 

@@ -86,6 +86,8 @@ export interface Journal {
   readonly scope: string
   readonly job: { queue: string; retryCount: number }
   readonly children: ChildStore
+  /** Whether the client has a codec, so that a stored error must not quote a value. */
+  readonly hidesValues?: boolean
   readonly timeoutMs: number
   readonly remainingMs: number
   /** The share of a stop's timeout that has passed, if the worker is stopping. */

@@ -1,7 +1,7 @@
 /** Sleeps, and waits for signals or children. */
 
 import { hasCode, TerminalError } from '../../base/errors.js'
-import { parse, type StandardSchema } from '../../wire/schema.js'
+import { parse, withHiddenIssues, type StandardSchema } from '../../wire/schema.js'
 import type { Call } from './call.js'
 import { needsNewerServer } from './checks.js'
 import { checkTotal, isCreated, outcomeOfCall, sendChildren } from './children.js'
@@ -75,7 +75,7 @@ export class WaitSteps {
   }
 
   async #outcomeOf(call: Call, { schema, children }: Wait): ReturnType<typeof outcomeOf> {
-    if (!children) return await outcomeOf(call, schema)
+    if (!children) return await outcomeOf(call, withHiddenIssues(schema, this.#runner.journal.hidesValues))
     return { outcome: await outcomeOfCall(this.#runner.journal.children, call.stored as StoredStep, children) }
   }
 
