@@ -4,10 +4,12 @@
 from . import _old_pickles
 from ._app import Millpond
 from ._batch import JobBatch
+from ._codec import Codec
 from ._context import JobContext, current_job
 from ._errors import (
     CallError,
     CallTimeoutError,
+    CodecError,
     JobCancelledError,
     JobFailedError,
     JobSuspended,
@@ -68,6 +70,8 @@ __all__ = [
     "CallError",
     "CallTimeoutError",
     "ChunkEvent",
+    "Codec",
+    "CodecError",
     "CompletedEvent",
     "ConsumerGroup",
     "DiscardEvent",

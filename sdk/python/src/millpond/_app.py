@@ -12,6 +12,7 @@ from uuid import UUID
 from ._attached import TemporaryStore
 from ._batch import JobBatch, start_batch
 from ._client import DEFAULT_SCHEMA, Client, EventName, select_server
+from ._codec import Codec, coder_for
 from ._context import JobContext
 from ._errors import MillpondError, invalid_field, seconds
 from ._events import CompletedEvent, FailureEvent
@@ -63,7 +64,7 @@ class Millpond:
     else http://127.0.0.1:8400. Each method that sends a request has an async form, whose name starts with `a`.
 
     `typed` converts arguments and results by their annotations. `inline` runs each job in the call that sends it, on a
-    temporary store.
+    temporary store. `codec` encodes the values that the server stores.
     """
 
     def __init__(
@@ -79,10 +80,12 @@ class Millpond:
         tracing: bool = True,
         typed: bool = False,
         inline: bool = False,
+        codec: Codec | None = None,
     ) -> None:
         for name, value in (("typed", typed), ("inline", inline)):
             if not isinstance(value, bool):
                 raise invalid_field(name, value, "True or False")
+        coder = coder_for(codec)
         schema = DEFAULT_SCHEMA if database_schema is None else database_schema
         server = select_server(url, data_dir, database, schema)
         on_sqlite = data_dir is not None and not isinstance(server, str)
@@ -98,6 +101,7 @@ class Millpond:
             timeout=timeout,
         )
         self._client = Client(Connection(TemporaryStore().server, timeout=timeout) if inline else connection, tracing)
+        self._client.own_coder = coder
         self._registry = Registry(self._client)
         self._typed = typed
         if inline:
@@ -415,7 +419,8 @@ class Millpond:
         return list(map(read_job_queue, (yield from self._client.connection.pages("/jobQueues", "job_queues"))))
 
     def _schedules(self, queue: str | None = None) -> Operation[list[Wire]]:
-        return self._client.connection.pages("/jobSchedules", "schedules", **given(queue=queue))
+        schedules = yield from self._client.connection.pages("/jobSchedules", "schedules", **given(queue=queue))
+        return [each | {"job": self._client.coder.lenient.decode_job(each["job"])} for each in schedules]
 
     def _workers(self, queue: str | None = None) -> Operation[list[Wire]]:
         return self._client.connection.pages("/workers", "workers", **given(queue=queue))
@@ -430,6 +435,9 @@ class Millpond:
         try:
             yield from server.request("GET", "/queues", query={"page_size": 1})
         except MillpondError as error:
+            # A key that may not list queues may not create an environment either.
+            if error.code == "credential_scope":
+                return
             if error.code != "environment_not_found" or not server.environment:
                 raise
             parent, _, name = server.environment.rpartition("/")

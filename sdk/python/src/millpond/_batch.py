@@ -24,7 +24,6 @@ from ._records import (
     Wire,
     read_batch,
     read_counts,
-    read_job,
 )
 from ._send import PreparedJob, Sender, check_prepared, with_id
 from ._sending.batch import SKIPPED_LISTED_MAX, BatchSender, Members, add_in_transaction
@@ -116,7 +115,7 @@ class JobBatch(Generic[R_co]):
     def _members(self: "JobBatch[Any]", *, states: Sequence[JobStateFilter] | None = None) -> Listing[Job]:
         """Iterates over the members, oldest first, with their JSON outputs."""
         search = given(batch_id=self.id, states=states)
-        return Listing(self._client, "/jobs:find", "jobs", read_job, search)
+        return Listing(self._client, "/jobs:find", "jobs", self._client.coder.lenient.read_job, search)
 
     def _retry(self: "JobBatch[Any]") -> Operation[int]:
         """Gives the failed members one more attempt, and returns their number."""

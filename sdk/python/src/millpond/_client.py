@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, ClassVar, Literal, TypeAlias, get_args
 
 from ._attached import AttachedServer, on_database, on_directory
+from ._codec import PLAIN, Coder
 from ._declarations import Declarations, QueueDeclaration, linked_queues
 from ._errors import MillpondError, invalid_field
 from ._http.connection import Connection
@@ -80,10 +81,16 @@ class Client:
     task_options: dict[str, dict[str, Wire]] = field(default_factory=dict)
     """What the other tasks declare, by queue and name."""
     shared_keys: SharedKeys = field(default_factory=SharedKeys)
+    own_coder: Coder = PLAIN
 
     @property
     def connection(self) -> Connection:
         return Client.test_server or self.own
+
+    @property
+    def coder(self) -> Coder:
+        """A unit test stores nothing, so it encodes nothing."""
+        return PLAIN if Client.test_server and Client.test_server.is_recorder else self.own_coder
 
     @property
     def middleware(self) -> Hooks:

@@ -16,7 +16,7 @@ from ._calls.methods import CallMethods
 from ._client import Client
 from ._clock import now
 from ._endings import read_failure
-from ._errors import MillpondError, TerminalError, invalid_field, output_unavailable
+from ._errors import CodecError, MillpondError, TerminalError, invalid_field, output_unavailable
 from ._http.attempt import AttemptRequests
 from ._operation import Operation, arun, run
 from ._options import parse_duration
@@ -74,7 +74,7 @@ class _IncompleteOutputs(UserDict[str, Any]):
 class JobContext(StepMethods, CallMethods):
     _postpone: "Callable[[JobContext, str], Operation[Settlement | None]] | None" = None
     """A worker's way to leave a refused input to another worker. It returns None once the job has waited too long."""
-    _refusal: TerminalError | None = None
+    _refusal: TerminalError | CodecError | None = None
     _postponement: "Settlement | None" = None
     _completion: Completion | None = None
     _local_steps: InlineSteps | None = None
@@ -101,7 +101,7 @@ class JobContext(StepMethods, CallMethods):
         self._client = client
         self._job = job
         self._report = report
-        self._emitter = Emitter(self.id, report)
+        self._emitter = Emitter(self.id, report, client.coder)
         self._is_cancelled = False
         self._has_timed_out = False
         self._cause = ""
@@ -158,14 +158,16 @@ class JobContext(StepMethods, CallMethods):
 
     def progress(self, value: object) -> None:
         """Sets the job's progress to a JSON value of up to 4 KiB. It does not wait for the server."""
-        value = copy_json("progress", value, repair=True)
-        if value is None or len(encode(value)) > _PROGRESS_BYTES_MAX:
-            raise invalid_field("progress", value, f"JSON of at most {_PROGRESS_BYTES_MAX} bytes, other than None")
+        with self._client.coder.hiding_values():
+            value = self._client.coder.encode("progress", copy_json("progress", value, repair=True))
+            if value is None or len(encode(value)) > _PROGRESS_BYTES_MAX:
+                raise invalid_field("progress", value, f"JSON of at most {_PROGRESS_BYTES_MAX} bytes, other than None")
         self._report("progress", value)
 
     def emit(self, value: object) -> None:
         """Appends a JSON value of up to 64 KiB to the job's stream. It does not wait for the server."""
-        self._emitter.emit(value, self._steps.journal if self._steps else None)
+        with self._client.coder.hiding_values():
+            self._emitter.emit(value, self._steps.journal if self._steps else None)
 
     def _flush_chunks(self) -> Operation[None]:
         return self._emitter.flush(lambda: self._is_cancelled)
@@ -227,7 +229,9 @@ class JobContext(StepMethods, CallMethods):
             if "output_error" in job:
                 outputs[ref] = output_unavailable(job["id"], job["output_error"])
             else:
-                outputs[ref] = task._rules.types.load_result(job.get("output")) if task else job.get("output")
+                output = self._client.coder.decode(f"the result of job {job['id']}", job.get("output"))
+                with self._client.coder.hiding_values():
+                    outputs[ref] = task._rules.types.load_result(output) if task else output
         is_whole = not any(isinstance(output, MillpondError) for output in outputs.values())
         return outputs if is_whole else cast(dict[str, Any], _IncompleteOutputs(outputs))
 
@@ -298,8 +302,8 @@ class JobContext(StepMethods, CallMethods):
         if self._local_steps:
             return self._local_steps
         if not client.is_inline:
-            return ServerSteps(client.connection, self._job, lambda: self._is_cancelled)
-        store = client.inline_steps.setdefault(self.id, InlineSteps(client.connection, self._job))
+            return ServerSteps(client.connection, self._job, lambda: self._is_cancelled, client.coder)
+        store = client.inline_steps.setdefault(self.id, InlineSteps(client.connection, self._job, client.coder))
         store.begin(self.retry_count)
         return store
 

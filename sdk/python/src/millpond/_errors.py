@@ -1,9 +1,12 @@
 """The errors of failed calls, and those that a task raises to choose what happens next."""
 
 import math
+import re
 import reprlib
 from datetime import timedelta
 from typing import Any, Literal
+
+from ._running import handling_encoded, running
 
 
 class MillpondError(Exception):
@@ -54,6 +57,10 @@ class JobCancelledError(MillpondError):
 
 class ResultTimeoutError(MillpondError):
     """The awaited job did not finish in time. It is not affected."""
+
+
+class CodecError(MillpondError):
+    """A value cannot be encoded or decoded, as with a wrong key or a missing codec."""
 
 
 class TerminalError(Exception):
@@ -143,7 +150,17 @@ _repr.maxstring = _repr.maxother = 100
 _SECONDS_MAX = 100 * 365 * 86400
 
 
+def hides_values() -> bool:
+    """Returns whether an error can become that of a job with a codec. Errors are stored without encoding."""
+    job = running.get(None)
+    return handling_encoded.get() or (job is not None and job._client.coder.has_codec)
+
+
 def invalid_field(field: str, value: object, expected: str) -> MillpondError:
+    if hides_values():
+        # The rest of a path can contain the keys of a dict.
+        field = re.split(r"[.\[]", field)[0]
+        return MillpondError("invalid_field", f"{field} has an invalid value, expected {expected}", field=field)
     try:
         shown = _repr.repr(value)
     except ValueError:

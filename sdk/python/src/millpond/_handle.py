@@ -16,7 +16,7 @@ from ._http.connection import LONG_POLL, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
 from ._job_events import JobEvent, read_events
 from ._operation import Operation, Sleep, arun, both, run
 from ._options import Duration, duration, given
-from ._records import Job, JobStep, Wire, read_job, read_step
+from ._records import Job, JobStep, Wire, read_step
 from ._running import running
 from ._steps.store import needing_steps
 from ._streams.response import events_response
@@ -109,7 +109,10 @@ class JobHandle(_Connected, Generic[R_co]):
 
     def _get(self: "JobHandle[Any]") -> Operation[Job]:
         """Returns the job with its state, progress, logs and failed attempts."""
-        return read_job((yield from self._follow((yield from self._read()))))
+        return self._client.coder.lenient.read_job((yield from self._stored()))
+
+    def _stored(self) -> Operation[Wire]:
+        return (yield from self._follow((yield from self._read())))
 
     def _why(self: "JobHandle[Any]") -> Operation[str]:
         """Explains what the job waits for, or what became of it."""
@@ -145,6 +148,7 @@ class JobHandle(_Connected, Generic[R_co]):
         if self._types:
             data = self._types.dump_signal(name, data)
         body = given(name=name, data=data, idempotency_key=new_id() if idempotency_key is None else idempotency_key)
+        body = self._client.coder.encode_fields(body, "data")
         try:
             created = yield from self._signal(body)
         except MillpondError as error:
@@ -170,9 +174,10 @@ class JobHandle(_Connected, Generic[R_co]):
         return steps
 
     def _own_steps(self) -> Operation[list[JobStep]]:
-        inline = self._client.inline_steps.get(self.id)
-        listing = inline.listed() if inline else self._client.connection.pages(f"{self._path}/steps", "steps")
-        return [read_step(step) for step in (yield from needing_steps(listing))]
+        if inline := self._client.inline_steps.get(self.id):
+            return list(map(read_step, (yield from inline.listed())))
+        steps = yield from needing_steps(self._client.connection.pages(f"{self._path}/steps", "steps"))
+        return [read_step(self._client.coder.lenient.decode_step(step)) for step in steps]
 
     events_response, aevents_response = both(_events_response)
     get, aget = both(_get)
@@ -212,7 +217,7 @@ class JobHandle(_Connected, Generic[R_co]):
     def _survivor(self) -> "Operation[JobHandle[Any] | None]":
         """Looks for another job only after a call has had no effect, so the ordinary case costs nothing."""
         try:
-            job = yield from self._follow((yield from self._read()))
+            job = yield from self._stored()
         except MillpondError as error:
             # The caller's key need not allow reads.
             if error.status not in (403, 404):
@@ -263,7 +268,8 @@ class JobHandle(_Connected, Generic[R_co]):
                     reason, interval = str(error), RETRY_INTERVAL
                 else:
                     if job["state"] in ("completed", "failed", "cancelled"):
-                        return self._types.load_result(_output(job)) if self._types else _output(job)
+                        output = self._client.coder.decode(f"the result of job {job['id']}", _output(job))
+                        return self._types.load_result(output) if self._types else output
                     if job is not polled:
                         current = self._sibling(job["id"])
                         continue

@@ -35,7 +35,6 @@ from ._records import (
     JobStateFilter,
     Wire,
     read_group,
-    read_job,
     read_job_queue,
 )
 from ._send import PreparedJob, Sender, check_prepared
@@ -117,10 +116,11 @@ class JobQueue:
         jobs: list[Wire] = []
         with tracing.span(self._client, "receive", self.name, jobs):
             jobs += (yield from self._post("fetch", body, idempotent=True, wait=seconds("wait", wait)))["jobs"]
-        return [read_job(job) for job in jobs]
+        return list(map(self._client.coder.lenient.read_job, jobs))
 
     def _complete(self, jobs: Targets, output: object = None) -> Operation[list[str]]:
-        return self._change("complete", jobs, output=output)
+        stored = self._client.coder.encode_fields(given(output=output), "output")
+        return self._change("complete", jobs, **stored)
 
     def _fail(
         self, jobs: Targets, error: object = None, *, terminal: bool = False, delay: Duration | None = None
@@ -139,7 +139,7 @@ class JobQueue:
 
     def _report(self, job: Job, *, progress: object = None, logs: Sequence[str] = ()) -> Operation[bool]:
         """Stores progress and logs of a fetched job. Returns false if its attempt has ended."""
-        body = _address(job) | given(progress=progress, logs=logs)
+        body = _address(job) | self._client.coder.encode_fields(given(progress=progress, logs=logs), "progress")
         return bool((yield from self._post("report", body, idempotent=not logs))["ids"])
 
     def _cancel_jobs(self, jobs: Targets, *, finish_active: bool = False) -> Operation[list[str]]:
@@ -168,7 +168,8 @@ class JobQueue:
         target = given(id=id, singleton_key=singleton_key, upsert=upsert)
 
         def update(jobs: list[Wire]) -> Operation[list[str]]:
-            return list((yield from self._post("update", target | {"job": jobs[0]}))["ids"])
+            job = self._client.coder.encode_job(jobs[0])
+            return list((yield from self._post("update", target | {"job": job}))["ids"])
 
         layers = self._client.middleware.send if upsert else []
         ids = yield from around_send(layers, [self.name], [to_wire(changes, JobUpdate)], update)
@@ -203,13 +204,14 @@ class JobQueue:
         body |= given(group_id=group_id, batch_id=batch_id, flow_id=flow_id, waiting_for=waiting_for)
         body |= given(created_after=created_after, created_before=created_before)
         body |= given(finished_after=finished_after, finished_before=finished_before)
+        self._client.coder.check_search(body)
         jobs: list[Job] = []
         while True:
             body["page_size"] = PAGE_SIZE_MAX if limit is None else min(limit - len(jobs), PAGE_SIZE_MAX)
             if body["page_size"] == 0:
                 return jobs
             page = yield from self._post("find", body, idempotent=True)
-            jobs += map(read_job, page["jobs"])
+            jobs += map(self._client.coder.lenient.read_job, page["jobs"])
             if not page["next_page_token"]:
                 return jobs
             body["page_token"] = page["next_page_token"]
@@ -228,6 +230,7 @@ class JobQueue:
         Refuses a filter that is None or empty, and logs a warning if it leaves jobs that match.
         """
         body = check_filters(to_wire(options, RedriveOptions), "source_queue", "data", "created_before", "ids")
+        self._client.coder.check_search(body)
         result = yield from self._post("redrive", body)
         if not body.get("validate_only"):
             if left := result["conflict_count"] + result["unroutable_count"] + result.get("skipped_count", 0):
@@ -251,7 +254,7 @@ class JobQueue:
         check_prepared(job)
         if job.queue != self.name:
             raise invalid_field("job.queue", job.queue, repr(self.name))
-        body = schedule_fields(expression, options) | {"job": job.fields}
+        body = schedule_fields(expression, options) | {"job": self._client.coder.encode_job(job.fields)}
         yield from self._client.create_queues([self.name, *linked_queues(job.fields)])
         yield from self._post("schedule", body, idempotent=True)
 

@@ -63,12 +63,16 @@ class _Resource:
         key = event.pop("idempotency_key", None)
         if key is not None and not (isinstance(key, str) and re.fullmatch("[ -~]+", key)):
             raise invalid_field("idempotency_key", key, "printable ASCII")
+        coder = self.client.coder
+        if key is not None:
+            coder.refuse("idempotency_key", "the server refuses a repeated message whose encoded data differs")
         query |= {name: event.pop(name) for name in ("delay", "ttl") if name in event}
         event = {"id": key or new_id(), "source": "millpond-sdk", "type": "message"} | event
         if isinstance(data, bytes):
+            coder.refuse("data", "it is bytes, and a codec takes JSON")
             event |= {"data_base64": base64.b64encode(data).decode(), "data_content_type": "application/octet-stream"}
         else:
-            event["data"] = copy_json("data", data)
+            event["data"] = coder.encode("data", copy_json("data", data))
         sent = yield from self.post("send", {"events": [event]}, query=query, idempotency_key=key or retry_key())
         return str(sent["message_ids"][0])
 
@@ -107,7 +111,8 @@ class _Consumer(_Handle):
         leased = yield from self._source.post("lease", body, idempotency_key=retry_key(), wait=seconds("wait", wait))
         messages = []
         for each in leased["messages"]:
-            data = yield from self._take_data(each["event"], each["lease"])
+            stored = yield from self._take_data(each["event"], each["lease"])
+            data = self._source.client.coder.lenient.decode("data", stored)
             expires = datetime.fromisoformat(each["lease_expire_time"])
             messages.append(
                 Message(each["message_id"], data, each["event"], each["delivery_count"], expires, each["lease"])

@@ -101,7 +101,7 @@ class Sender:
     def send_as_given(self, prepared: list[PreparedJob[R]], fields: list[Wire]) -> Operation[list[JobHandle[R]]]:
         """Sends the jobs with these fields, without running middleware."""
         handles: list[JobHandle[R]] = []
-        fields = list(map(with_debounce_key, prepared, fields))
+        fields = self.client.coder.encode_jobs(list(map(with_debounce_key, prepared, fields)))
         sizes = deque(_request_sizes(prepared, fields))
         while sizes:
             start, size = len(handles), sizes.popleft()
@@ -116,6 +116,7 @@ class Sender:
         return [handle._with_types(job._types) for handle, job in zip(handles, prepared, strict=True)]
 
     def _send_flow(self, jobs: list[Wire]) -> Operation[None]:
+        jobs = self.client.coder.encode_jobs(jobs)
         queues = list(dict.fromkeys(job["queue"] for job in jobs))
         with tracing.span(self.client, "flow", queues[0] if len(queues) == 1 else None, jobs) as carrier:
             queues += [name for job in jobs for name in linked_queues(job)]
@@ -128,6 +129,7 @@ class Sender:
                 )
 
     def _publish(self, event: str, job: Wire) -> Operation[list[JobHandle[Any]]]:
+        job = self.client.coder.encode_job(job)
         with tracing.span(self.client, "publish", event, [job]) as carrier:
             response = yield from self.post(
                 "/jobs:publish", lambda traced: {"event": event, "job": traced[0]}, [job], carrier, linked_queues(job)

@@ -5,6 +5,7 @@ import contextvars
 import itertools
 import threading
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, Protocol, Self
 
 from ._app import Millpond
@@ -12,13 +13,13 @@ from ._attached import TemporaryStore, on_database
 from ._client import DEFAULT_SCHEMA, Client
 from ._clock import now
 from ._declarations import Declarations
-from ._errors import MillpondError, seconds
+from ._errors import CodecError, MillpondError, seconds
 from ._events import event_after
 from ._http.connection import Connection
 from ._operation import Operation, Sleep, both, run
 from ._options import Duration
 from ._queue_task import QueueTask
-from ._records import Job, Wire, read_job, task_name
+from ._records import Job, Wire
 from ._streams.buffer import ChunkBuffer
 from ._task import Task
 from ._tasks.completion import NotCommittedError
@@ -86,7 +87,7 @@ class TestServer:
             if queue in (None, info.name):
                 data = task and {"task": getattr(task, "module_path", task.name)}
                 jobs += self._inspector.job_queue(info.name).find_jobs(states=["created", "retry"], data=data)
-        return sorted(jobs, key=lambda job: job.create_time)
+        return sorted(map(_decoded, jobs), key=lambda job: job.create_time)
 
     def run_deferred(self) -> None:
         """Ends delays, snoozes, holds, and the retry delays of jobs and steps. It leaves sleeps and waits."""
@@ -166,7 +167,7 @@ class TestServer:
             owners = [registry for registry in newest_first if queue in registry.queues]
             # `using(queue=...)` can put a task in any queue, but the jobs of other programs must stay.
             first = yield from self._inspector.job_queue(queue)._find_jobs(states=["created", "retry"], limit=1)
-            if not (owners := owners or [each for job in first for each in newest_first if _knows(each, job.raw)]):
+            if not (owners := owners or [each for job in first for each in newest_first if each.has_task_of(job.raw)]):
                 continue
             # Not every owner, because the application of an earlier test can still exist.
             for registry in (_registry_for(job.raw, owners[0], newest_first) for job in first):
@@ -203,17 +204,22 @@ class TestServer:
             yield RunHere(execution.announcement(event_after(verb, job, stored)))
         if error and (raise_errors or not isinstance(error, Exception | SystemExit)):
             raise error
-        return read_job(stored)
+        return registry.client.coder.lenient.read_job(stored)
+
+
+def _decoded(job: Job) -> Job:
+    """Uses the codec of the newest application that can read the job, preferably one that runs it."""
+    newest_first = [*registries.values()][::-1]
+    for registry in sorted(newest_first, key=lambda each: not each.can_run(job.raw)):
+        with suppress(CodecError):
+            return registry.client.coder.read_job(job.raw)
+    return job
 
 
 def _registry_for(job: Wire, owner: Registry, candidates: list[Registry]) -> Registry:
     if job["queue"] in owner.queue_tasks:
         return owner
-    return next((registry for registry in candidates if _knows(registry, job)), owner)
-
-
-def _knows(registry: Registry, job: Wire) -> bool:
-    return task_name(job) in registry.tasks
+    return next((registry for registry in candidates if registry.has_task_of(job)), owner)
 
 
 class _Reports:

@@ -87,7 +87,7 @@ class Upload:
         if isinstance(store, InlineSteps):
             return self._send_inline(store, offset, page, jobs)
         jobs = [with_debounce_key(each, job) | {"queue": each.queue} for each, job in zip(page, jobs, strict=True)]
-        return self._send_or_split(store, offset, jobs)
+        return self._send_or_split(store, offset, self._sender.client.coder.encode_jobs(jobs))
 
     def _send_or_split(self, store: ServerSteps, offset: int, jobs: list[Wire]) -> Operation[None]:
         try:

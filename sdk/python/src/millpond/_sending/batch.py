@@ -97,7 +97,7 @@ class BatchSender:
 
     def _send_pages(self, members: Members, seal: bool) -> Operation[None]:
         client = self.sender.client
-        can_change = client.middleware.send or self.sender.connection is not None
+        can_change = client.middleware.send or client.coder.has_codec or self.sender.connection is not None
         pages = _Pages(members)
         while pages.has_more:
             page = yield pages
@@ -126,6 +126,7 @@ class BatchSender:
 
     def _send_page(self, results: list[Wire], seal: bool, offered: list[Wire], jobs: list[Wire]) -> Operation[None]:
         """Takes the jobs as the middleware has left them."""
+        jobs = self.sender.client.coder.encode_jobs(jobs)
         if not self.id:
             *jobs, self.fields["final_job"] = jobs
         is_sql = self.sender.connection is not None
@@ -144,6 +145,9 @@ class BatchSender:
         except MillpondError as error:
             is_numbering = (error.field or "").rpartition(".")[2] in ("digest", "repeat")
             if is_numbering and (older := list(map(for_older_server, jobs))) != jobs:
+                if self.sender.client.coder.has_codec and any("repeat" in job for job in jobs):
+                    error.message = f"with a codec, this batch needs a newer Millpond server; upgrade it ({error})"
+                    raise
                 return (yield from self._send_or_split(older, seal))
             if error.status != 413 or len(jobs) < 2:
                 locate(error, self.sent_count)

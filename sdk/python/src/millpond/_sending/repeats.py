@@ -47,7 +47,7 @@ class Repeats:
 
 
 def with_digest(offered: Wire, sent: Wire, *, is_sql: bool) -> Wire:
-    """Lets the server recognize a repeat of a job that middleware has changed, or whose JSON PostgreSQL reformats."""
+    """Lets the server recognize a repeat of a job that middleware or a codec changes, or that PostgreSQL reformats."""
     if is_sql:
         return sent | {"digest": _digest(offered)}
     if sent is not offered and (digest := _digest(offered)) != _digest(sent):

@@ -102,7 +102,8 @@ class Results:
 
     def _fields(self, value: object) -> Wire:
         text = encode(value)
-        if len(text) > _RESULT_BYTES_MAX:
+        # The server checks the size of an encoded result.
+        if len(text) > _RESULT_BYTES_MAX and not self._gate.context._client.coder.has_codec:
             self._gate.fail(f"step {self._name!r} ran, but its result has {len(text)} bytes, limit {_RESULT_BYTES_MAX}")
         return {} if value is None else {"result": json.loads(text)}
 

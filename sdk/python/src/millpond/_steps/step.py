@@ -148,7 +148,7 @@ class _Step:
     def _run_function(self) -> Operation[None]:
         self._started = now()
         try:
-            with self._context._as_current():
+            with self._context._as_current(), self._context._emitter.running(self._call.key, self._try_number):
                 repeats = self._steps.repeats
                 step = repeats.step_context(self._call)
                 result = yield StepCall(step, repeats.identity(self._call), self._try_number, self._function)
@@ -160,7 +160,8 @@ class _Step:
         if self._context._has_noticed:
             # It may have returned early because it was asked to.
             self._gate.check_verdict()
-        fields, feature = self._results.dump(result)
+        with self._context._client.coder.hiding_values():
+            fields, feature = self._results.dump(result)
         # A TaskGroup that cancels this branch must not lose the result of a function that has run.
         yield Shielded(self._store_in_order(fields | {"duration": duration(self._duration)}, feature))
 

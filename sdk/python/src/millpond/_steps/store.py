@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import TypeVar
 
 from .._clock import now
+from .._codec import PLAIN, Coder
 from .._errors import MillpondError, TerminalError
 from .._http.attempt import AttemptRequests
 from .._http.connection import REQUEST_TIMEOUT, RETRY_INTERVAL, Connection
@@ -49,24 +50,26 @@ def needing_steps(request: Operation[T]) -> Operation[T]:
 class ServerSteps:
     """The requests of one attempt, which are repeated through an outage until it is cancelled."""
 
-    def __init__(self, server: Connection, job: Wire, is_cancelled: Callable[[], bool]) -> None:
+    def __init__(self, server: Connection, job: Wire, is_cancelled: Callable[[], bool], coder: Coder) -> None:
         self.scope: str = job.get("step_scope") or job["id"]
         self.retry_limit = 0
         """The job's new limit, once a step has renewed it."""
         self._server = server
+        self._coder = coder
         self._fence = {name: job.get(name) for name in ("id", "lease_generation")}
         self._queue_path = f"/jobQueues/{job['queue']}"
         self._path = f"{self._queue_path}/jobs/{job['id']}"
         self._requests = AttemptRequests(server, job, is_cancelled)
 
     def load(self) -> Operation[Wire]:
-        """Returns the `steps`, with any `input` and `linger`."""
+        """Returns the `steps` other than signals, with any `input` and `linger`."""
         pages = yield from self._persist(lambda: self._server.whole_pages(f"{self._path}/steps"))
-        return pages[0] | {"steps": [step for page in pages for step in page["steps"]]}
+        steps = [self._coder.decode_step(step) for page in pages for step in page["steps"] if step["kind"] != "signal"]
+        return self._coder.decode_fields(pages[0], "input") | {"steps": steps}
 
     def write(self, items: list[Wire]) -> Operation[list[Wire]]:
         """Returns the `outcome` of each item, with its `step`. A refusal raises `TerminalError`."""
-        body = {"steps": [item | self._fence for item in items]}
+        body = {"steps": [self._coder.encode_fields(item, "result", "replay") | self._fence for item in items]}
         try:
             reply = yield from self._persist(
                 lambda: self._server.request("POST", f"{self._queue_path}:step", body, retry=False)
@@ -81,13 +84,13 @@ class ServerSteps:
             raise TerminalError(f"step {items[-1]['name']!r} cannot be stored: {error}") from None
         for result in reply["results"]:
             self.retry_limit = result.get("retry_limit", self.retry_limit)
-        return list(map(_accepted, reply["results"]))
+        return list(map(self._decoded, reply["results"]))
 
     def call(self, body: Wire, post: Callable[[str, Wire], Operation[Wire]]) -> Operation[Wire]:
         """Stores a page of a call through `post`, which adds its jobs. Returns the `outcome`, with the `step`."""
         fenced = body | {"lease_generation": self._fence["lease_generation"]}
         try:
-            return _accepted((yield from self._requests.persist(lambda: post(f"{self._path}:call", fenced))))
+            return self._decoded((yield from self._requests.persist(lambda: post(f"{self._path}:call", fenced))))
         except MillpondError as error:
             if error.code in ("job_not_found", "environment_not_found"):
                 raise StaleLease from None
@@ -98,7 +101,8 @@ class ServerSteps:
     def children(self, number: int, query: Wire) -> Operation[Wire]:
         """Returns a page of a call's outcomes."""
         path = f"{self._path}/steps/{number}/children"
-        return self._requests.persist(lambda: self._server.request("GET", path, query=query))
+        page: Wire = yield from self._requests.persist(lambda: self._server.request("GET", path, query=query))
+        return page | {"children": [self._coder.decode_fields(child, "output") for child in page["children"]]}
 
     def wake(self, linger: float, *, is_settled: bool) -> Operation[None]:
         """Stores how long later runs wait for their branches, and makes the job ready if it is suspended."""
@@ -119,6 +123,11 @@ class ServerSteps:
         # The server can be an older one.
         return {"failed_step": steps[0]["number"]} if steps else {}
 
+    def _decoded(self, result: Wire) -> Wire:
+        if step := _accepted(result).get("step"):
+            result["step"] = self._coder.decode_step(step)
+        return result
+
     def _persist(self, request: Callable[[], Operation[T]]) -> Operation[T]:
         return self._requests.persist(lambda: needing_steps(request()))
 
@@ -126,13 +135,16 @@ class ServerSteps:
 class InlineSteps:
     """The steps of one inline job, across its attempts. Only its signals are on the server, and no time passes."""
 
-    def __init__(self, server: Connection, job: Wire) -> None:
+    _coder = PLAIN
+
+    def __init__(self, server: Connection, job: Wire, coder: Coder = PLAIN) -> None:
         self.scope: str = job["id"]
         self.retry_limit: int = job["retry_limit"]
         self.suspended_attempt: int | None = None
         """The job's `retry_count`, while it waits for a signal or a call."""
         self._server = server
         self._path = f"/jobQueues/{job['queue']}/jobs/{job['id']}/steps"
+        self._coder = coder
         self._journal = MemoryJournal(_utc_now)
         self._allowance = self.retry_limit
         self._linger = 0.0
@@ -247,6 +259,7 @@ class InlineSteps:
 
     def _read_signals(self) -> Operation[None]:
         signals = yield from needing_steps(self._server.pages(self._path, "steps"))
+        signals = list(map(self._coder.decode_step, signals))
         with _inline_lock:
             self._journal.add_signals(signals)
 

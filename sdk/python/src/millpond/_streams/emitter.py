@@ -3,13 +3,17 @@
 import asyncio
 import concurrent.futures
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 
+from .._codec import Coder
 from .._errors import MillpondError, invalid_field
 from .._operation import Operation
 from .._records import Wire
+from .._running import running
 from .._step_call import running_step, running_try
+from .._steps.call import StepKey
 from .._steps.journal import Journal
 from .._warnings import warn_once
 from .._wire.json import copy_json, encode
@@ -21,29 +25,40 @@ _counting = threading.Lock()
 
 
 class Emitter:
-    def __init__(self, job_id: str, report: Callable[[str, object], object]) -> None:
+    def __init__(self, job_id: str, report: Callable[[str, object], object], coder: Coder) -> None:
+        self._coder = coder
         self._job_id = job_id
         self._report = report
         self._emitted_count = 0
         self._stored_count = 0
         self._is_completing = False
+        self._has_warned = False
+        self._running_steps: dict[StepKey, Wire] = {}
+
+    @contextmanager
+    def running(self, key: StepKey, try_number: int) -> Iterator[None]:
+        """Surrounds the function of a step."""
+        self._running_steps[key] = {"name": key.name, "occurrence": key.occurrence, "try": try_number}
+        try:
+            yield
+        finally:
+            del self._running_steps[key]
 
     def note_completion(self) -> None:
         """Makes later chunks warn. They are still sent, because the transaction may roll back."""
         self._is_completing = True
 
     def emit(self, value: object, journal: Journal | None) -> None:
-        chunk: Wire = {"data": copy_json("chunk", value, repair=True)}
+        chunk: Wire = {"data": self._coder.encode("chunk", copy_json("chunk", value, repair=True))}
         if len(encode(chunk["data"])) > _CHUNK_BYTES_MAX:
             raise invalid_field("chunk", value, f"JSON of at most {_CHUNK_BYTES_MAX} bytes")
-        step = running_step.get()
-        step_try = running_try.get()
-        if step and step_try and step.job_id == self._job_id:
-            chunk["step"] = {"name": step.name, "occurrence": step.occurrence, "try": step_try.number}
-        elif journal and journal.is_replaying:
-            # The stream has kept this chunk from an earlier run.
-            return
+        if step := self._calling_step():
+            chunk["step"] = step
         elif journal:
+            self._warn_if_parallel(journal)
+            if journal.is_replaying:
+                # The stream has kept this chunk from an earlier run.
+                return
             chunk["after"] = journal.received_order
         if self._is_completing:
             warn_once(
@@ -53,6 +68,25 @@ class Emitter:
         self._report("chunk", chunk)
         with _counting:
             self._emitted_count += 1
+
+    def _calling_step(self) -> Wire | None:
+        step = running_step.get()
+        step_try = running_try.get()
+        if step and step_try and step.job_id == self._job_id:
+            return {"name": step.name, "occurrence": step.occurrence, "try": step_try.number}
+        # A new thread inherits no context. It works for the running step, if there is only one.
+        steps = list(self._running_steps.values())
+        return steps[0] if len(steps) == 1 and running.get(None) is None else None
+
+    def _warn_if_parallel(self, journal: Journal) -> None:
+        """A later run cannot tell how far one branch had come when the outcome of another was stored."""
+        if self._has_warned or not (calls := list(journal.calls)):
+            return
+        self._has_warned = True
+        warn_once(
+            f"emit() was called outside a step while step {calls[0].name!r} was in flight, so a later run can repeat "
+            "or lose the chunk; emit inside a step, and start its threads with asyncio.to_thread()"
+        )
 
     def flush(self, is_cancelled: Callable[[], bool]) -> Operation[None]:
         """Waits until the worker has stored the chunks so far, through an outage."""

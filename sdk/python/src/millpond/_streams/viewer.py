@@ -75,7 +75,9 @@ class Viewer:
         if "after" in self._job and any(event["type"] in ("chunk", "progress") for event in events):
             self._busy_until = now() + _BUSY_FOR
         self._job = self._job | {"after": events[-1]["id"]}
-        return [*events[:-1], *self._inline_chunks(), events[-1]] if events[-1]["type"] == "result" else events
+        if events[-1]["type"] == "result":
+            events = [*events[:-1], *self._inline_chunks(), events[-1]]
+        return [self._client.coder.decode_fields(event, "data", "progress", "output") for event in events]
 
     def _inline_chunks(self) -> list[Wire]:
         stream = self._client.inline_streams.get(self._job["id"])

@@ -28,7 +28,7 @@ class NotCommittedError(Exception):
 class Completion:
     result: object
     fields: Wire
-    """Its `output` as JSON."""
+    """Its `output` in the stored form."""
     is_simulated: bool
     """Whether the server cannot see the transaction, as in inline mode. A return then counts as the commit."""
     connection: object = None
@@ -60,7 +60,8 @@ def complete(context: "JobContext", connection: object, result: object) -> Opera
     if connection is None:
         raise MillpondError("invalid_field", "connection is None, expected an open transaction", field="connection")
     try:
-        fields = {"output": None if result is None else context._rules.output(result)}
+        with context._client.coder.hiding_values():
+            fields = {"output": None if result is None else context._rules.output(result, context._client.coder)}
     except TerminalError as error:
         raise MillpondError("invalid_field", str(error), field="output") from None
     sender = Sender(context._client, connection)

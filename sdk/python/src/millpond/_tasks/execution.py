@@ -14,6 +14,7 @@ from .._client import EventName
 from .._clock import now
 from .._context import JobContext, cancellable, describe, running, task_logger
 from .._errors import (
+    CodecError,
     JobSuspended,
     RetryAfterError,
     SnoozeError,
@@ -100,6 +101,11 @@ class Execution:
         self.interruptible: AbstractContextManager[object] = nullcontext()
         """Entered while a `def` runs its own code."""
         self._client = registry.client
+        self._codec_error: CodecError | None = None
+        try:
+            job = self._client.coder.decode_job(job)
+        except CodecError as error:
+            self._codec_error = error
         self._job = job
         self._result: object = None
         self._duration = 0.0
@@ -111,6 +117,7 @@ class Execution:
             runner = Runner(lambda job: registry.resolve(job).call(job))
         self._call, self.is_async, self.rules = runner
         self.context = JobContext(registry.client, job, report, self.rules, registry.senders)
+        self.context._refusal = self._codec_error
         self._blame = Blame({})
 
     @property
@@ -118,10 +125,14 @@ class Execution:
         """The attempts that a run of this one settles."""
         return self._members or (self,)
 
+    @property
+    def _decoded_members(self) -> list[Self]:
+        return [member for member in self.members if not member._codec_error]
+
     def stand_for(self, members: Sequence[Self]) -> None:
         """Makes this one call of a batch handler, which settles these attempts instead of its own."""
         self._members = members
-        self.context = BatchHandlerContext([member.context for member in members])
+        self.context = BatchHandlerContext([member.context for member in self._decoded_members or members])
 
     def run(self, loop: Loop = None) -> None:
         """Runs the task in this thread. If it returns a coroutine, as a decorated one can, that runs on `loop`."""
@@ -184,7 +195,7 @@ class Execution:
             result = completion.result
             output = completion.fields["output"]
         else:
-            output = self.rules.output(result)
+            output = self.rules.output(result, self._client.coder)
         self._result, self.settlement = result, Settlement("complete", {} if output is None else {"output": output})
 
     def _fail(self, error: BaseException) -> None:
@@ -213,19 +224,26 @@ class Execution:
         # The stack concludes every job, even if the exception of one cannot be stored.
         with self.context._as_current(), span, sentry.scope(self.context), ExitStack() as stack:
             stack.callback(self._trace_first_failure)
-            try:
-                result, raised = yield from self._run_with_middleware(loop)
-                if raised is not None:
-                    raise raised
-                entries = _entries_of(result, len(members))
-            except BaseException as error:  # noqa: BLE001 - it applies to every job
-                entries = [error] * len(members)
+            handled = iter((yield from self._call_batch_handler(loop)))
+            entries = [member._codec_error or next(handled) for member in members]
             if any(each.context._has_noticed for each in (self, *members)):
                 for member in members:
                     member.context._notice_cancellation()
             for member, entry in reversed([*zip(members, entries, strict=True)]):
                 frames = entry.__traceback__ if isinstance(entry, BaseException) else None
                 stack.callback(run, member._conclude(member._take(entry, frames), nullcontext(), started))
+
+    def _call_batch_handler(self, loop: Loop) -> Operation[Sequence[object]]:
+        """Returns an output or an exception for each job that could be decoded."""
+        if not (count := len(self._decoded_members)):
+            return []
+        try:
+            result, raised = yield from self._run_with_middleware(loop)
+            if raised is not None:
+                raise raised
+            return _entries_of(result, count)
+        except BaseException as error:  # noqa: BLE001 - it applies to every job
+            return [error] * count
 
     def _trace_first_failure(self) -> None:
         if errors := [member.error for member in self.members if member.error is not None]:
@@ -285,7 +303,7 @@ class Execution:
         """Returns the result or the exception, because a generator cannot pass a StopIteration on."""
         context = self.context
         try:
-            yield from context._load_steps()
+            yield from self._load()
             with Chain("attempt") as chain:
                 try:
                     try:
@@ -302,6 +320,16 @@ class Execution:
         except BaseException as error:  # noqa: BLE001 - raised again once the steps are stored
             return None, error
         return chain.result, None
+
+    def _load(self) -> Operation[None]:
+        """Refuses a job whose input or steps cannot be decoded, since a newer worker may have the key."""
+        if self.context._refusal:
+            raise self.context._refusal
+        try:
+            yield from self.context._load_steps()
+        except CodecError as error:
+            self.context._refusal = error
+            raise
 
     def _settle(self, result: object, error: BaseException | None) -> None:
         """Raises the error that fails or snoozes the job. Middleware cannot overrule the verdict of the steps."""

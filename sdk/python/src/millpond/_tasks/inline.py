@@ -131,7 +131,7 @@ def _run_attempts(registry: Registry, job: Wire, count: int) -> Operation[None]:
         if kind == "chunk":
             registry.client.inline_streams.setdefault(job["id"], stream).report(kind, value)
         elif kind != "flush":
-            task_logger().info("%s: %s: %s", describe(job), kind, value)
+            task_logger().info("%s: %s: %s", describe(job), kind, registry.client.coder.lenient.decode(kind, value))
 
     while True:
         attempt = deepcopy(job) | {"state": "active", "retry_count": count, "start_time": job["create_time"]}

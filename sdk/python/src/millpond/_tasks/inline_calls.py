@@ -27,9 +27,9 @@ def advance_children(client: Client, job: Wire, steps: InlineSteps) -> Operation
                 yield from _reopen(client, handle)
             elif is_new:
                 yield from client.run_inline([(handle.queue, handle.id)])
-        stored = yield from handle._follow((yield from handle._read()))
+        stored = yield from handle._stored()
         if stored["state"] in _ENDED:
-            steps.end_child(step, child, stored["state"], stored.get("output"))
+            steps.end_child(step, child, stored["state"], client.coder.decode("output", stored.get("output")))
 
 
 def _reopen(client: Client, handle: JobHandle[Any]) -> Operation[None]:

@@ -149,7 +149,10 @@ class Registry:
             "with_metadata": [name for name in self.handlers if name not in self.batch_sizes],
             "batch_sizes": self.batch_sizes,
             "concurrency": {name: task._concurrency for name, task in self.queue_tasks.items() if task._concurrency},
-            "schedules": [{"queue": queue} | schedule for (queue, _), schedule in self.schedules.items()],
+            "schedules": [
+                {"queue": queue} | schedule | {"job": self.client.coder.encode_job(schedule["job"])}
+                for (queue, _), schedule in self.schedules.items()
+            ],
             "declarations": self.declared(queues, also=list(self.client.queue_options)),
         }
 
@@ -188,7 +191,10 @@ class Registry:
         return job["queue"] if job["queue"] in self.queue_tasks else task_name(job)
 
     def can_run(self, job: Wire) -> bool:
-        return job["queue"] in self.handlers or job["queue"] in self.queue_tasks or task_name(job) in self.tasks
+        return job["queue"] in self.handlers or job["queue"] in self.queue_tasks or self.has_task_of(job)
+
+    def has_task_of(self, job: Wire) -> bool:
+        return (task_name(job) or task_name(self.client.coder.lenient.decode_job(job))) in self.tasks
 
     def resolve(self, job: Wire) -> Runner:
         if owner := self.queue_tasks.get(job["queue"]):

@@ -4,7 +4,8 @@ from collections.abc import Callable, Mapping, Sequence
 from types import FunctionType, MethodType
 from typing import Any, TypeAlias
 
-from .._errors import RetryAfterError, TaskTimeout, TerminalError, chosen_outcome, invalid_field
+from .._codec import Coder
+from .._errors import CodecError, RetryAfterError, TaskTimeout, TerminalError, chosen_outcome, invalid_field
 from .._options import JobOptions, SendOptions
 from .._wire.json import encode
 from .._wire.typed import Types, signature_of
@@ -86,14 +87,14 @@ class TaskRules:
 
     def retries(self, error: BaseException) -> bool:
         is_wanted = isinstance(chosen_outcome(error), RetryAfterError) or _matches(error, self._retry_on)
-        return is_wanted and not self.forbids_retry(error)
+        return (is_wanted or isinstance(error, CodecError)) and not self.forbids_retry(error)
 
     def forbids_retry(self, error: BaseException) -> bool:
         if isinstance(chosen_outcome(error), TerminalError):
             return True
         return not isinstance(error, RetryAfterError) and _matches(error, self._no_retry_on)
 
-    def output(self, result: object) -> object:
+    def output(self, result: object, coder: Coder) -> object:
         """A result that cannot be stored fails the job for good, because a retry would only repeat the task's effects."""
         if result is None and not self.types.has_result_type:
             return None
@@ -101,6 +102,7 @@ class TaskRules:
             output = self.types.dump_result(result)
         except Exception as error:  # noqa: BLE001 - a model's own serializer can raise anything
             raise TerminalError(f"the task ran, but {error}") from None
+        output = coder.encode("the result", output)
         if (size := len(encode(output))) > _OUTPUT_BYTES_MAX:
             raise TerminalError(f"the task ran, but its result has {size} bytes, limit {_OUTPUT_BYTES_MAX}")
         return output

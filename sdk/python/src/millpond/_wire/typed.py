@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from types import NoneType, SimpleNamespace
 from typing import Any
 
-from .._errors import MillpondError, invalid_field
+from .._errors import MillpondError, hides_values, invalid_field
 from .._warnings import warn_once
 from .dumped import differences, with_utc_times, without_defaults, without_unset_nulls
 from .json import copy_json, encode
@@ -284,9 +284,14 @@ def _naming(field: str, value: object) -> Iterator[None]:
         yield
     except ValidationError as error:
         first = error.errors()[0]
+        if hides_values():
+            # Pydantic's message can quote the input too.
+            problem = f"{first['loc'][-1]} is missing" if first["type"] == "missing" else first["type"]
+            raise invalid_field(field, value, f"its annotated type: {problem}") from None
         path = ".".join([field, *map(str, first["loc"])])
         if first["type"] == "missing":
             raise MillpondError("invalid_field", f"{path} is missing", field=path) from None
         raise invalid_field(path, first["input"], f"its annotated type: {first['msg']}") from None
     except ValueError as error:
-        raise invalid_field(field, value, f"a value that can be written as JSON: {error}") from None
+        reason = type(error).__name__ if hides_values() else error
+        raise invalid_field(field, value, f"a value that can be written as JSON: {reason}") from None

@@ -326,8 +326,9 @@ class Child:
         if attempt and (attempt.error is None) == (event["name"] == "completed"):
             announcement = attempt.announcement(event["name"])
         else:
-            job = JobContext(self._registry.client, event["job"], lambda *_: None)
-            announcement = Announcement(event["name"], rebuild_event(job, event))
+            coder = self._registry.client.coder.lenient
+            job = JobContext(self._registry.client, coder.decode_job(event["job"]), lambda *_: None)
+            announcement = Announcement(event["name"], rebuild_event(job, coder.decode_fields(event, "output")))
         end = functools.partial(self._end_event, number)
         if announcement.is_async:
             self._on_loop(announcement.arun(), end)

@@ -140,13 +140,18 @@ class MillpondBackend(BaseTaskBackend):
         return result
 
     def get_result(self, result_id: str) -> TaskResult[..., Any]:
+        refusals: list[MillpondError] = []
         for queue in sorted(self.queues):
             try:
-                job = self.app.job_queue(queue).job(result_id).get()
+                job = self.app._client.coder.read_job(run(self.app.job_queue(queue).job(result_id)._stored()))
             except MillpondError as error:
-                if error.code in ("job_not_found", "queue_not_found") or error.field == "id":
-                    continue
-                raise
+                if error.code == "credential_scope":
+                    refusals.append(error)
+                elif error.code not in ("job_not_found", "queue_not_found") and error.field != "id":
+                    raise
+                continue
+            if job.data == {"$hidden": True}:
+                raise MillpondError("credential_scope", f"cannot read task {result_id}: this access key hides payloads")
             self.import_tasks()
             try:
                 # The handle may have led to the job that took this one's place.
@@ -156,7 +161,8 @@ class MillpondBackend(BaseTaskBackend):
             if result.status == TaskResultStatus.SUCCESSFUL:
                 update(result, _return_value=rules_of(result.task, self.options).types.load_result(job.output))
             return result
-        raise TaskResultDoesNotExist(result_id)
+        # The job may be in a queue that the key does not cover.
+        raise refusals[0] if refusals else TaskResultDoesNotExist(result_id)
 
     def prepare(self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> PreparedJob[R]:
         """Returns a job without sending it, for the `send_batch`, `enqueue_all` or `flow` of `app`."""
@@ -269,7 +275,8 @@ class MillpondBackend(BaseTaskBackend):
                     value = _wait_for(value) if inspect.isawaitable(value) else value
                 finally:
                     current_job()._end_steps()
-            value = rules.types.load_result(rules.output(value))
+            coder = current_job()._client.coder
+            value = rules.types.load_result(coder.decode("the result", rules.output(value, coder)))
         except BaseException as error:
             if isinstance(error, JobSuspended) or isinstance(chosen_outcome(error), SnoozeError):
                 raise
