@@ -61,6 +61,10 @@ class Tasks:
         def give_up(value):
             raise TerminalError
 
+        @app.task(name="crash", on_failure=collect, retry_limit=0)
+        def crash(value):
+            os._exit(1)
+
         @app.task(name="commit")
         def commit(value):
             with psycopg.connect(os.environ["DATABASE"]) as connection:
@@ -75,4 +79,5 @@ class Tasks:
         self.meet = meet
         self.collect = collect
         self.give_up = give_up
+        self.crash = crash
         self.commit = commit

@@ -22,6 +22,7 @@ from support import ROOT, WAIT, Server, blocks, eventually, extend_tasks, failur
 
 from millpond import CodecError, Millpond, MillpondError, current_job
 from millpond._http.transport import Exchange
+from millpond._warnings import warn_once
 from millpond.testing import TestJob
 
 SECRET = "plantedword"
@@ -185,7 +186,7 @@ def test_a_wrong_key_fails_the_attempt_and_repeats_no_step(millpond_server, drai
     app = Millpond(codec=codec)
     charges = []
 
-    @app.queue_task(retry_on=OSError, retry_delay=3600)
+    @app.queue_task(retry_on=OSError, no_retry_on=MillpondError, retry_delay=3600)
     def order(value):
         receipt = current_job().step("charge", lambda: charges.append(value) or "paid")
         current_job().receive_signal("go", timeout=600)
@@ -223,8 +224,10 @@ def test_a_worker_postpones_only_the_jobs_that_it_cannot_decode(server, worker):
 def test_the_errors_of_the_sdk_quote_no_value(drain, sent):
     app = Millpond(codec=Scrambler(), typed=True)
     mistakes = {
-        "progress has an invalid value": lambda job: job.progress(SECRET * 300),
-        "chunk has an invalid value": lambda job: job.emit(SECRET * 4000),
+        "progress has an invalid value": lambda job: job.progress(SECRET * 400),
+        "chunk has an invalid value": lambda job: job.emit(SECRET * 6000),
+        "data has an invalid value": lambda job: app.job_queue("other").send({SECRET}),
+        "string_type": lambda job: err.enqueue([SECRET]),
         "its result has an invalid value": lambda job: {SECRET: {SECRET}},
         "bytes, limit": lambda job: SECRET * 60_000,
         "int_parsing": lambda job: job.using(result_type=int).step("count", lambda: SECRET),
@@ -245,6 +248,48 @@ def test_the_errors_of_the_sdk_quote_no_value(drain, sent):
     for message, handle in handles.items():
         assert message in failure(handle)["message"]
     assert SECRET.encode() not in sent
+    pytest.raises(MillpondError, err.enqueue, [SECRET]).match(SECRET)
+
+
+@pytest.mark.parametrize("inline", [False, True])
+def test_progress_and_chunks_that_cannot_be_stored_are_dropped_alone(inline, request, caplog):
+    drain = list if inline else request.getfixturevalue("drain")
+    warn_once.cache_clear()
+    with Millpond(codec=Scrambler(), inline=inline) as app:
+
+        @app.task(name="talk", retry_limit=0)
+        def talk():
+            current_job().progress("x" * 4000)
+            for chunk in ("first", "x" * 60_000, None, "unencodable", "last"):
+                current_job().emit(chunk)
+
+        handle = talk.enqueue()
+        drain()
+        shown = [getattr(event, "data", "gap") for event in handle.events() if event.type in ("chunk", "gap")]
+        assert (shown, handle.get().state) == (["first", "gap", None, "gap", "last"], "completed")
+    assert caplog.text.count("dropped") == 3
+
+
+def test_a_batch_sends_no_hash_of_the_input_of_a_job_with_an_id(millpond_server, sent):
+    app = Millpond(codec=Scrambler())
+    queue = app.job_queue("manual")
+    app.send_batch([queue.prepare(data, id=uuid.uuid4()) for data in (1, 2)], final=queue.prepare())
+    assert len(set(re.findall("[0-9a-f]{64}", sent.decode()))) == 1
+
+
+def test_a_failure_task_gets_the_input_of_a_job_that_crashed_was_cancelled_or_expired(server, worker):
+    tasks = Tasks(url=server.url)
+    tasks.crash.enqueue("failed")
+    tasks.crash.using(delay=3600).enqueue("cancelled").cancel()
+    tasks.crash.using(queue="unserved", retention=1).enqueue("expired")
+    start_worker(worker, server.url, "")
+
+    def outputs():
+        copies = tasks.app.job_queue("default").find_jobs(states=["completed"])
+        return {job.source["reason"]: job.output for job in copies}
+
+    eventually(lambda: len(outputs()) == 3)
+    assert outputs() == {reason: [reason, {}] for reason in ("failed", "cancelled", "expired")}
 
 
 def test_an_invalid_codec_is_refused():

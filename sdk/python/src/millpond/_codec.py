@@ -11,7 +11,8 @@ from typing import Any, Protocol
 
 from ._errors import CodecError, MillpondError
 from ._records import Job, Wire, read_job
-from ._running import handling_encoded
+from ._running import encoded_attempts
+from ._warnings import warn_once
 from ._wire.json import encode, valid_text
 
 _ENCODED = "$encoded"
@@ -46,6 +47,18 @@ class Coder:
         if not isinstance(encoded, str) or valid_text(encoded) != encoded:
             raise _failure(f"cannot encode {subject}: the codec returned {type(encoded).__name__}, not valid text")
         return {_ENCODED: encoded}
+
+    def encode_or_drop(self, subject: str, value: object, bytes_max: int) -> Wire:
+        """Returns `data`, or `dropped` after a warning, because progress and chunks are not worth a failed job."""
+        try:
+            stored = self.encode(subject, value)
+        except CodecError as error:
+            warn_once(f"dropped {subject}: {error}")
+            return {"dropped": 1}
+        if self.has_codec and len(encode(stored)) > bytes_max:
+            warn_once(f"dropped {subject}: it has over {bytes_max} bytes once encoded")
+            return {"dropped": 1}
+        return {"data": stored}
 
     def encode_fields(self, fields: Wire, *names: str) -> Wire:
         if not self.has_codec:
@@ -96,11 +109,12 @@ class Coder:
         return read_job(self.decode_job(job))
 
     def hiding_values(self) -> AbstractContextManager[object]:
-        """With a codec, keeps values out of the SDK's errors, even in a thread that lacks the current job."""
+        """Surrounds an attempt. With a codec, the SDK's errors meanwhile omit values, in every thread."""
         if not self.has_codec:
             return nullcontext()
         stack = ExitStack()
-        stack.callback(handling_encoded.reset, handling_encoded.set(True))
+        encoded_attempts.add(stack)
+        stack.callback(encoded_attempts.discard, stack)
         return stack
 
     def check_search(self, body: Wire) -> None:

@@ -158,16 +158,16 @@ class JobContext(StepMethods, CallMethods):
 
     def progress(self, value: object) -> None:
         """Sets the job's progress to a JSON value of up to 4 KiB. It does not wait for the server."""
-        with self._client.coder.hiding_values():
-            value = self._client.coder.encode("progress", copy_json("progress", value, repair=True))
-            if value is None or len(encode(value)) > _PROGRESS_BYTES_MAX:
-                raise invalid_field("progress", value, f"JSON of at most {_PROGRESS_BYTES_MAX} bytes, other than None")
-        self._report("progress", value)
+        value = copy_json("progress", value, repair=True)
+        if value is None or len(encode(value)) > _PROGRESS_BYTES_MAX:
+            raise invalid_field("progress", value, f"JSON of at most {_PROGRESS_BYTES_MAX} bytes, other than None")
+        stored = self._client.coder.encode_or_drop("progress", value, _PROGRESS_BYTES_MAX)
+        if "data" in stored:
+            self._report("progress", stored["data"])
 
     def emit(self, value: object) -> None:
         """Appends a JSON value of up to 64 KiB to the job's stream. It does not wait for the server."""
-        with self._client.coder.hiding_values():
-            self._emitter.emit(value, self._steps.journal if self._steps else None)
+        self._emitter.emit(value, self._steps.journal if self._steps else None)
 
     def _flush_chunks(self) -> Operation[None]:
         return self._emitter.flush(lambda: self._is_cancelled)
@@ -228,10 +228,13 @@ class JobContext(StepMethods, CallMethods):
                 continue
             if "output_error" in job:
                 outputs[ref] = output_unavailable(job["id"], job["output_error"])
-            else:
+                continue
+            try:
                 output = self._client.coder.decode(f"the result of job {job['id']}", job.get("output"))
-                with self._client.coder.hiding_values():
-                    outputs[ref] = task._rules.types.load_result(output) if task else output
+            except CodecError as error:
+                outputs[ref] = error
+            else:
+                outputs[ref] = task._rules.types.load_result(output) if task else output
         is_whole = not any(isinstance(output, MillpondError) for output in outputs.values())
         return outputs if is_whole else cast(dict[str, Any], _IncompleteOutputs(outputs))
 

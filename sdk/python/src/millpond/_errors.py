@@ -6,7 +6,7 @@ import reprlib
 from datetime import timedelta
 from typing import Any, Literal
 
-from ._running import handling_encoded, running
+from ._running import encoded_attempts, running
 
 
 class MillpondError(Exception):
@@ -153,7 +153,8 @@ _SECONDS_MAX = 100 * 365 * 86400
 def hides_values() -> bool:
     """Returns whether an error can become that of a job with a codec. Errors are stored without encoding."""
     job = running.get(None)
-    return handling_encoded.get() or (job is not None and job._client.coder.has_codec)
+    # A thread that a task starts does not inherit its job.
+    return job._client.coder.has_codec if job else bool(encoded_attempts)
 
 
 def invalid_field(field: str, value: object, expected: str) -> MillpondError:

@@ -7,5 +7,5 @@ if TYPE_CHECKING:
     from ._context import JobContext
 
 running: ContextVar["JobContext"] = ContextVar("millpond_job")
-handling_encoded = ContextVar("millpond_handling_encoded", default=False)
-"""Whether the SDK is checking a value that a codec protects."""
+encoded_attempts: set[object] = set()
+"""A token for each attempt in this process whose values a codec protects."""

@@ -41,6 +41,8 @@ export class MillpondError extends Error {
   readonly retryAfterMs: number | undefined
   /** If `sendAll` or a batch failed after its first request: the number of leading jobs that were sent. */
   readonly sentCount: number | undefined
+  /** If a schema refused a value: each problem. It is not enumerable, so a job's stored error leaves it out. */
+  declare readonly schemaIssues?: readonly { field: string; message: string }[]
 
   constructor(code: string, message: string, details: ErrorDetails = {}) {
     super(message, 'cause' in details ? { cause: details.cause } : undefined)

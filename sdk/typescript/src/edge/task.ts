@@ -53,8 +53,9 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
       const message = 'db is not an option of millpond/edge; to send in a transaction, use millpond'
       throw new MillpondError('unknown_field', message, { field: 'db' })
     }
+    const wording = { subject: `the input of task ${this.name}`, hidesValues: this.#connection.codec !== undefined }
     // A validator may change its argument, so it gets its own copy.
-    if (schema) await parse(schema, JSON.parse(text), `the input of task ${this.name}`)
+    if (schema) await parse(schema, JSON.parse(text), wording)
     const send = () => this.#queue.send(JSON.parse(text), options)
     return this.#handle(await this.#queues.sendTo([this.name, ...linkedQueues(options)], send))
   }

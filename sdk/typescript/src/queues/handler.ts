@@ -111,10 +111,7 @@ export type BatchHandler<Data, Output, Context = HandlerContext> = (
 /** @internal Returns the error that leaves an undecodable job to another worker, or nothing to fail its attempt. */
 export type Postpone = (lease: Lease<ActiveJob>, error: CodecError) => Promise<Error | undefined> | undefined
 
-/**
- * @internal `completion` returns the settlement for the handler's result. Without a codec or `postpone`, which tasks
- * have, the handler gets an encoded payload as it is stored.
- */
+/** @internal `completion` returns the settlement for the handler's result. */
 export function jobKind<Data>(
   session: Session,
   handler: (
@@ -132,7 +129,7 @@ export function jobKind<Data>(
     const openJournal = () => new LeaseJournal(session, attempt, (journal) => new CallRequests(session, lease, journal))
     let steps: HandlerSteps
     try {
-      const undecoded = (connection.codec ?? postpone) && decodingErrorOf(job)
+      const undecoded = decodingErrorOf(job)
       if (undecoded) throw undecoded
       steps = new HandlerSteps(openJournal, job.stepCount || job.hasInput ? await openJournal().load() : undefined)
     } catch (error) {
@@ -200,7 +197,7 @@ export function batchKind<Data>(
       return Array<Settlement>(leases.length).fill(rejection(reason))
     }
   }
-  return { ...NATIVE_KIND, run: session.connection.codec ? withoutUndecoded(run) : run, announce: announcer(false) }
+  return { ...NATIVE_KIND, run: withoutUndecoded(run), announce: announcer(false) }
 }
 
 function decodingErrorOf({ data, source }: ActiveJob): CodecError | undefined {
@@ -209,12 +206,13 @@ function decodingErrorOf({ data, source }: ActiveJob): CodecError | undefined {
 
 /** Fails the jobs of a batch that cannot be decoded, and runs the others. */
 function withoutUndecoded(run: WorkerKind<ActiveJob>['run']): WorkerKind<ActiveJob>['run'] {
-  return async (leases, attempt) => {
+  const runDecoded: typeof run = async (leases, attempt) => {
     const errors = leases.map(({ job }) => decodingErrorOf(job))
     const decoded = leases.filter((_, index) => !errors[index])
     const settlements = decoded.length > 0 ? await run(decoded, attempt) : []
     return errors.map((error) => (error ? rejection(error) : (settlements.shift() as Settlement)))
   }
+  return (leases, attempt) => (leases.some(({ job }) => decodingErrorOf(job)) ? runDecoded : run)(leases, attempt)
 }
 
 function subjectOf(attempt: Attempt<ActiveJob>, leases: Lease<ActiveJob>[]): RunningAttempt {

@@ -10,7 +10,7 @@ import type { Connection } from '../http/connection.js'
 import type { JobQueue } from '../queues/job-queue.js'
 import { readSurvivor } from '../queues/survivor.js'
 import { jobPath } from '../wire/paths.js'
-import { parse, withHiddenIssues, type InputOf } from '../wire/schema.js'
+import { parse, type InputOf } from '../wire/schema.js'
 import { declaredSchema } from '../wire/signals.js'
 import type { JobStep, RetryOptions, SentSignal, SignalOptions, SignalSchemas } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
@@ -103,14 +103,13 @@ export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalS
     data?: InputOf<Signals[Name]>,
     options?: SignalOptions
   ): Promise<SentSignal> {
-    const schema = withHiddenIssues(declaredSchema(this.#signals, name), this.#connection.codec !== undefined)
+    const schema = declaredSchema(this.#signals, name)
     if (schema)
-      await parse(
-        schema,
-        data === undefined ? data : JSON.parse(encode('data', data)),
-        `the data of signal ${JSON.stringify(name)}`,
-        'data'
-      )
+      await parse(schema, data === undefined ? data : JSON.parse(encode('data', data)), {
+        subject: `the data of signal ${JSON.stringify(name)}`,
+        field: 'data',
+        hidesValues: this.#connection.codec !== undefined
+      })
     return this.#follow((id) => this.#queue.sendSignal(id, name, data, options))
   }
 

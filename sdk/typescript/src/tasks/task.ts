@@ -10,7 +10,7 @@ import type { TaskSender } from '../queues/job-batches/types.js'
 import { JobQueue } from '../queues/job-queue.js'
 import type { InTransaction } from '../transactions/index.js'
 import { segment } from '../wire/paths.js'
-import { asJson, isPromise, parse, withHiddenIssues, type Json, type StandardSchema } from '../wire/schema.js'
+import { asJson, isPromise, parse, type Json } from '../wire/schema.js'
 import type { SignalSchemas, Steps } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
 import { chunkJson } from '../worker/chunks.js'
@@ -121,8 +121,8 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     return this.#handler !== undefined
   }
 
-  get #schema(): StandardSchema | undefined {
-    return withHiddenIssues(this.settings.schema, this.registry.session.connection.codec !== undefined)
+  get #hidesValues(): boolean {
+    return this.registry.session.connection.codec !== undefined
   }
 
   /** Stores a job and returns its handle. With `db`, the job commits or rolls back with that transaction. */
@@ -177,7 +177,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
       ...fields
     }
     const { schema } = this.settings
-    const parsed = schema ? await parse(schema, data, this.#subject) : data
+    const parsed = schema ? await parse(schema, data, { subject: this.#subject }) : data
     const calls = new LocalCalls(this.registry, job, stubs)
     const journal = new LocalJournal(String(job.id), this.name, job.signals ?? {}, calls.run.bind(calls))
     const steps = new HandlerSteps(() => journal)
@@ -193,9 +193,11 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
 
   /** @internal Checks a payload before its send. Returns a promise only if the schema is asynchronous. */
   check(data: unknown, field: string, text?: string): Promise<unknown> | undefined {
-    const schema = this.#schema
+    const { schema } = this.settings
+    if (!schema) return undefined
+    const wording = { subject: this.#subject, field, hidesValues: this.#hidesValues }
     // A validator may change its argument, and the worker would then transform it twice.
-    const parsed = schema && parse(schema, JSON.parse(text ?? JSON.stringify(data)), this.#subject, field)
+    const parsed = parse(schema, JSON.parse(text ?? JSON.stringify(data)), wording)
     return isPromise(parsed) ? parsed : undefined
   }
 
@@ -208,7 +210,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   attempt(refused: RefusedInputs | undefined, job: T.ActiveJob, context: WorkContext, steps: HandlerSteps): unknown {
     steps.settings = this.settings
     const handle = (input: unknown) => this.#handler?.(input, taskJob(this.queue, job, context))
-    const schema = this.#schema
+    const { schema } = this.settings
     if (!schema) return handle(job.data)
     const refuse = async (error: unknown) => {
       // An error of the validator itself is retried.
@@ -218,7 +220,9 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     }
     let input: unknown
     try {
-      input = steps.input(job.data, () => parse(schema, job.data, this.#subject))
+      input = steps.input(job.data, () =>
+        parse(schema, job.data, { subject: this.#subject, hidesValues: this.#hidesValues })
+      )
     } catch (error) {
       return refuse(error)
     }

@@ -4,7 +4,7 @@ import { MillpondError } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 
 const ISSUES_SHOWN = 5
-const HIDDEN_ISSUES = { issues: [{ message: 'the details are hidden, because the client has a codec' }] }
+const HIDDEN_ISSUES = "with a codec, the details are only in the error's schemaIssues"
 
 /** A validator that implements https://standardschema.dev, such as a schema of zod, Valibot or ArkType. */
 export interface StandardSchema<Input = unknown, Output = Input> {
@@ -58,26 +58,27 @@ export function asJson(input: unknown): unknown {
   return JSON.parse(encode('input', input))
 }
 
-/** Returns the schema's output for a payload, at once if the schema is synchronous. Errors call the payload `field`. */
-export function parse(schema: StandardSchema, data: unknown, subject: string, field = 'input'): unknown {
+/** How an error describes the value that a schema refused. */
+interface Wording {
+  subject: string
+  /** The start of each issue's path. Default: `input`. */
+  field?: string
+  /** Keeps the issues out of the message, because they can quote the value, and errors are stored unencoded. */
+  hidesValues?: boolean
+}
+
+/** Returns the schema's output for a payload, at once if the schema is synchronous. */
+export function parse(schema: StandardSchema, data: unknown, wording: Wording): unknown {
   const standard = schema['~standard']
   return andThen(standard.validate(data), (verdict) => {
     if (!verdict.issues) return verdict.value
-    if (data !== null) throw invalidInput(verdict.issues, subject, field)
+    if (data !== null) throw invalidInput(verdict.issues, wording)
     // The server does not distinguish a missing payload from null.
     return andThen(standard.validate(undefined), (missing) => {
-      if (missing.issues) throw invalidInput(verdict.issues, subject, field)
+      if (missing.issues) throw invalidInput(verdict.issues, wording)
       return missing.value
     })
   })
-}
-
-/** Returns the schema, which if `isHidden` reports no details: they can quote the value, and errors are stored unencoded. */
-export function withHiddenIssues(schema: StandardSchema | undefined, isHidden: boolean | undefined) {
-  if (!schema || !isHidden) return schema
-  const hide = (verdict: Verdict<unknown>) => (verdict.issues ? HIDDEN_ISSUES : verdict)
-  const validate = (value: unknown) => andThen(schema['~standard'].validate(value), hide)
-  return { '~standard': { version: 1, validate } } as StandardSchema
 }
 
 export function isPromise<T>(value: T | Promise<T>): value is Promise<T> {
@@ -89,14 +90,19 @@ function andThen<T>(value: T | Promise<T>, next: (value: T) => unknown): unknown
   return isPromise(value) ? value.then(next) : next(value)
 }
 
-function invalidInput(issues: readonly Issue[], subject: string, root: string): MillpondError {
+function invalidInput(
+  issues: readonly Issue[],
+  { subject, field: root = 'input', hidesValues }: Wording
+): MillpondError {
   const pathOf = (issue?: Issue) =>
     Array.from(issue?.path ?? [], (part) => (typeof part === 'object' ? part.key : part)).reduce<string>(
       (path, key) => (typeof key === 'number' ? `${path}[${key}]` : `${path}.${String(key)}`),
       root
     )
-  const shown = [...issues].slice(0, ISSUES_SHOWN).map((issue) => `${pathOf(issue)}: ${issue.message}`)
+  const schemaIssues = Array.from(issues, (issue) => ({ field: pathOf(issue), message: issue.message }))
+  const shown = schemaIssues.slice(0, ISSUES_SHOWN).map(({ field, message }) => `${field}: ${message}`)
   if (issues.length > ISSUES_SHOWN) shown.push(`and ${issues.length - ISSUES_SHOWN} more`)
-  const message = `${subject} does not match its schema: ${shown.join('; ')}`
-  return new MillpondError('invalid_field', message, { field: pathOf(issues[0]) })
+  const message = `${subject} does not match its schema: ${hidesValues ? HIDDEN_ISSUES : shown.join('; ')}`
+  const error = new MillpondError('invalid_field', message, { field: hidesValues ? root : pathOf(issues[0]) })
+  return Object.defineProperty(error, 'schemaIssues', { value: schemaIssues })
 }

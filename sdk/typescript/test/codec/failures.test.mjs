@@ -2,12 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CodecError, Millpond } from 'millpond'
+import { CodecError, Millpond, newJobId } from 'millpond'
 import { Millpond as Edge } from 'millpond/edge'
 
 import { collect, untilState, useClient } from '../support/client.mjs'
+import { startProxy } from '../support/proxy.mjs'
 import { eventually } from '../support/wait.mjs'
-import { codecOf } from './support.mjs'
+import { codecOf, schemaOf, SECRET } from './support.mjs'
 
 const fixture = useClient()
 
@@ -37,6 +38,13 @@ for (const method of ['work', 'workBatches']) {
     await Promise.all([a.result(sent[0].id), a.result(sent[2].id)])
     assert.deepEqual(seen, [1, 3])
     assert.match((await collect(a.findJobs()))[1].data.$encoded, /^b\./)
+  })
+
+  test(`${method} without a codec does not run an encoded job`, async (t) => {
+    const { plain, a } = await queues(t)
+    const { id } = await a.send(1)
+    await plain[method](() => {}, method === 'work' ? {} : { batchSize: 3 })
+    await assert.rejects(a.result(id), failedWithCodecError)
   })
 }
 
@@ -136,4 +144,40 @@ test('what cannot work with a codec is refused by name', async (t) => {
   for (const Client of [Millpond, Edge]) {
     assert.throws(() => new Client({ url: fixture.server.url, codec: { encode: String } }), { field: 'codec.decode' })
   }
+})
+
+test("a sender gets a schema's issues, with or without a codec", async () => {
+  const schema = schemaOf(() => ({ issues: [{ message: SECRET, path: ['emails', 0] }] }))
+  for (const Client of [Millpond, Edge]) {
+    for (const codec of [codecOf('a'), undefined]) {
+      const client = new Client({ url: fixture.server.url, codec })
+      const task = client.task('form', { schema })
+      const error = await task.enqueue({}).catch((error) => error)
+      await client.close?.()
+      assert.deepEqual(error.schemaIssues, [{ field: 'input.emails[0]', message: SECRET }])
+      assert.equal(error.message.includes(SECRET), !codec)
+    }
+  }
+})
+
+test('a batch sends no hash of the input of a job with an ID', async (t) => {
+  const proxy = await startProxy(t, fixture.server.url)
+  const { name: queue } = await fixture.newQueue()
+  const members = [1, 2].map((data) => ({ queue, data, id: newJobId() }))
+  await clientWith(t, 'a', { url: proxy.url }).sendBatch(members, { final: { queue } })
+  assert.equal(new Set(JSON.stringify(proxy.requests).match(/[0-9a-f]{64}/g)).size, 1)
+})
+
+test('a failure handler gets the input of a job that was abandoned, was cancelled or expired', async (t) => {
+  const app = clientWith(t, 'a')
+  const seen = {}
+  app.task('mourn', (input, { failure }) => void (seen[failure.reason] = input))
+  await app.work({ handleSignals: false })
+  const { a } = await queues(t)
+  await a.send('abandoned', { onFailure: 'mourn', expireInMs: 1000 })
+  await a.fetch()
+  await a.cancelJobs((await a.send('unwanted', { onFailure: 'mourn' })).id)
+  await a.send('old', { onFailure: 'mourn', retentionMs: 1000 })
+  await eventually('each job has ended', () => Object.keys(seen).length === 3)
+  assert.deepEqual(seen, { failed: 'abandoned', cancelled: 'unwanted', expired: 'old' })
 })

@@ -67,8 +67,16 @@ async function handlers(app, transact) {
   const notice = app.task('notice', (input, { source }) => void copies.push([input, source.output]))
   const strict = app.task('strict', { schema: quoting }, () => {})
   const echo = app.task('echo', { onComplete: 'notice' }, (input) => input)
+  const quiet = app.task('quiet', () => {})
   const faults = {
     send: () => strict.enqueue(secret),
+    step: (job) => job.step('send', () => strict.enqueue(secret)),
+    replayed: async (job) => {
+      const error = await faults.step(job).catch((error) => error)
+      await job.call('suspend', quiet.prepare())
+      assert.equal(error.schemaIssues.length, 1)
+      throw error
+    },
     signal: (job) => job.receiveSignal('go', { schema: quoting }),
     chunk: (job) => job.emit(SECRET.repeat(6000))
   }
@@ -97,7 +105,7 @@ async function handlers(app, transact) {
   await (await failing.enqueue(['cancelled', secret], { delayMs: 3_600_000 })).cancel()
   const { id } = await strict.queue.send(secret)
   await eventually('the refusal is logged', async () => (await strict.queue.getJob(id)).logs?.length)
-  await eventually('every ending is copied', () => copies.length === 5)
+  await eventually('every ending is copied', () => copies.length === 7)
   assert.deepEqual(copies.shift(), [secret, secret])
   for (const [input] of copies) assert.deepEqual(input[1], secret)
 }
@@ -133,4 +141,15 @@ test('a planted secret is nowhere on the server', async (t) => {
     assert.ok(has(place, '$encoded'), name)
     assert.ok(!has(place, SECRET), name)
   }
+
+  await t.test('a batch with db is split by its encoded size', async (t) => {
+    const codec = { encode: (text) => text.padEnd(1_000_000), decode: String }
+    const padding = new Millpond({ url: server.url, codec })
+    t.after(() => padding.close())
+    statements.mock.resetCalls()
+    await db.query('begin')
+    await padding.sendBatch(Array(9).fill({ queue: 'sql', data: 1 }), { final: { queue: 'sql' }, db })
+    await db.query('rollback')
+    assert.equal(statements.mock.calls.filter((call) => JSON.stringify(call.arguments).length > 1e6).length, 2)
+  })
 })

@@ -38,3 +38,20 @@ test("the guide's Worker sends and follows a job", async (t) => {
   const { id } = await (await fetch(url, { method: 'POST', body: 'Hello, world' })).json()
   assert.equal(messagesOf(await (await fetch(`${url}/?job=${id}`)).text()).at(-1).output, 'Hello')
 })
+
+test("the guide's encryption works on workerd", async (t) => {
+  const server = await startServer()
+  const backend = new Millpond({ url: server.url })
+  t.after(() => backend.close().then(() => server.stop()))
+  const [recipe] = blocks(readFileSync(join(repository, 'docs/guides/encrypt-job-data.md'), 'utf8'), 'ts')
+  const source = `${recipe.replace("'millpond'", "'millpond/edge'").replace(/^const millpond.*/m, '')}
+    const task = new Millpond({ url: SERVER_URL, codec: encryption('k:${btoa('k'.repeat(32))}') }).task('echo')
+    export default { fetch: async (request) => (await task.enqueue('Ada')).eventsResponse(request) }`
+  const queue = backend.jobQueue('echo')
+  await queue.create()
+  const response = fetch(await startWorkerd(t, await bundle('edge', server.url, source), 'edge'))
+  const [job] = await queue.fetch({ waitMs: 20_000 })
+  assert.match(job.data.$encoded, /^k\./)
+  await queue.complete(job, { output: job.data })
+  assert.equal(messagesOf(await (await response).text()).at(-1).output, 'Ada')
+})

@@ -51,8 +51,7 @@ def _values(steps: Steps, request: CallRequest, failed_count: int, children: lis
         job = request.jobs[child["index"]]
         if child.get("existing") and job._task and job.fields.get("dedup_key"):
             yield from client.shared_keys.note_refusal(client.connection, child["queue"], job._task, child["id"])
-    with steps.context._client.coder.hiding_values():
-        return [_value(request, failed_count, child) for child in children]
+    return [_value(request, failed_count, child) for child in children]
 
 
 def _value(request: CallRequest, failed_count: int, child: Wire) -> Any:

@@ -129,6 +129,9 @@ class BatchSender:
         jobs = self.sender.client.coder.encode_jobs(jobs)
         if not self.id:
             *jobs, self.fields["final_job"] = jobs
+        if self.sender.client.coder.has_codec:
+            # A digest can confirm a guess at the payload, and an ID is enough to recognize a repeat.
+            offered = [own | {"data": None} if own.get("id") else own for own in offered]
         is_sql = self.sender.connection is not None
         jobs = [
             with_digest(own, job, is_sql=is_sql) if self.repeats or own.get("id") else job

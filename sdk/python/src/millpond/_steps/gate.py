@@ -75,8 +75,7 @@ class Gate:
 
     def checked(self, subject: str, convert: Callable[[], T]) -> T:
         try:
-            with self.context._client.coder.hiding_values():
-                return convert()
+            return convert()
         except Exception as error:  # noqa: BLE001 - a model's own validator or serializer can raise anything
             self.fail(f"{subject} {error}")
 

@@ -160,8 +160,7 @@ class _Step:
         if self._context._has_noticed:
             # It may have returned early because it was asked to.
             self._gate.check_verdict()
-        with self._context._client.coder.hiding_values():
-            fields, feature = self._results.dump(result)
+        fields, feature = self._results.dump(result)
         # A TaskGroup that cancels this branch must not lose the result of a function that has run.
         yield Shielded(self._store_in_order(fields | {"duration": duration(self._duration)}, feature))
 

@@ -188,8 +188,7 @@ def _parse(steps: Steps, call: Call, load: Callable[[object], object]) -> object
         with suppress(Unsupported):
             return restore(replay["value"])
     try:
-        with steps.context._client.coder.hiding_values():
-            value = load(data)
+        value = load(data)
     except MillpondError as error:
         message = f"signal {call.key.name!r}: {error}"
         record_receipt(steps, call, replay={"mismatch": message})

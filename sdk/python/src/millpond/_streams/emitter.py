@@ -3,8 +3,8 @@
 import asyncio
 import concurrent.futures
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass
 
 from .._codec import Coder
@@ -35,23 +35,22 @@ class Emitter:
         self._has_warned = False
         self._running_steps: dict[StepKey, Wire] = {}
 
-    @contextmanager
-    def running(self, key: StepKey, try_number: int) -> Iterator[None]:
+    def running(self, key: StepKey, try_number: int) -> ExitStack:
         """Surrounds the function of a step."""
         self._running_steps[key] = {"name": key.name, "occurrence": key.occurrence, "try": try_number}
-        try:
-            yield
-        finally:
-            del self._running_steps[key]
+        stack = ExitStack()
+        stack.callback(self._running_steps.pop, key)
+        return stack
 
     def note_completion(self) -> None:
         """Makes later chunks warn. They are still sent, because the transaction may roll back."""
         self._is_completing = True
 
     def emit(self, value: object, journal: Journal | None) -> None:
-        chunk: Wire = {"data": self._coder.encode("chunk", copy_json("chunk", value, repair=True))}
-        if len(encode(chunk["data"])) > _CHUNK_BYTES_MAX:
+        data = copy_json("chunk", value, repair=True)
+        if len(encode(data)) > _CHUNK_BYTES_MAX:
             raise invalid_field("chunk", value, f"JSON of at most {_CHUNK_BYTES_MAX} bytes")
+        chunk: Wire = {}
         if step := self._calling_step():
             chunk["step"] = step
         elif journal:
@@ -65,7 +64,7 @@ class Emitter:
                 f"job {self._job_id} called emit() after complete(), and a finished job takes no chunks; "
                 "emit before complete()"
             )
-        self._report("chunk", chunk)
+        self._report("chunk", self._coder.encode_or_drop("a chunk", data, _CHUNK_BYTES_MAX) | chunk)
         with _counting:
             self._emitted_count += 1
 

@@ -82,8 +82,13 @@ class Viewer:
     def _inline_chunks(self) -> list[Wire]:
         stream = self._client.inline_streams.get(self._job["id"])
         events = [
-            {"type": "chunk", "id": f"inline-{number}", "data": chunk["data"], "run": chunk["run"], "source": "inline"}
-            | given(step=chunk.get("step", {}).get("name"))
+            _inline_event(chunk) | {"id": f"inline-{number}", "source": "inline"}
             for number, chunk in enumerate(stream.chunks if stream else [], 1)
         ]
         return events[self._inline_seen_count :]
+
+
+def _inline_event(chunk: Wire) -> Wire:
+    if "dropped" in chunk:
+        return {"type": "gap", "reason": "dropped"}
+    return {"type": "chunk", "data": chunk["data"], "run": chunk["run"]} | given(step=chunk.get("step", {}).get("name"))

@@ -60,8 +60,7 @@ def complete(context: "JobContext", connection: object, result: object) -> Opera
     if connection is None:
         raise MillpondError("invalid_field", "connection is None, expected an open transaction", field="connection")
     try:
-        with context._client.coder.hiding_values():
-            fields = {"output": None if result is None else context._rules.output(result, context._client.coder)}
+        fields = {"output": None if result is None else context._rules.output(result, context._client.coder)}
     except TerminalError as error:
         raise MillpondError("invalid_field", str(error), field="output") from None
     sender = Sender(context._client, connection)

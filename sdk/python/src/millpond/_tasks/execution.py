@@ -223,6 +223,7 @@ class Execution:
         span = tracing.span(self._client, "process", self._job["queue"], [each._job for each in members])
         # The stack concludes every job, even if the exception of one cannot be stored.
         with self.context._as_current(), span, sentry.scope(self.context), ExitStack() as stack:
+            stack.enter_context(self._client.coder.hiding_values())
             stack.callback(self._trace_first_failure)
             handled = iter((yield from self._call_batch_handler(loop)))
             entries = [member._codec_error or next(handled) for member in members]
@@ -267,7 +268,7 @@ class Execution:
         token = running.set(self.context)
         try:
             # Sentry's middleware also sees a result that cannot be stored.
-            with span, Chain("attempt") as outer:
+            with span, self._client.coder.hiding_values(), Chain("attempt") as outer:
                 outer.enter([sentry.middleware] if sentry.is_active() else [], self.context)
                 result, raised = yield from work
                 if raised is not None and (release := (yield from self.context._postpone_refused_input())):

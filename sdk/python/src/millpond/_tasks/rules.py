@@ -92,7 +92,7 @@ class TaskRules:
     def forbids_retry(self, error: BaseException) -> bool:
         if isinstance(chosen_outcome(error), TerminalError):
             return True
-        return not isinstance(error, RetryAfterError) and _matches(error, self._no_retry_on)
+        return not isinstance(error, RetryAfterError | CodecError) and _matches(error, self._no_retry_on)
 
     def output(self, result: object, coder: Coder) -> object:
         """A result that cannot be stored fails the job for good, because a retry would only repeat the task's effects."""

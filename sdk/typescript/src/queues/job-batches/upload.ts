@@ -2,6 +2,7 @@
 
 import { MillpondError } from '../../base/errors.js'
 import { newJobId } from '../../base/ids.js'
+import { encodeBody } from '../../codec/bodies.js'
 import { isTooLarge } from '../../http/connection.js'
 import { isRecording, record } from '../../http/recording.js'
 import { throughMiddleware } from '../../send/outgoing.js'
@@ -102,8 +103,11 @@ export class Upload {
           else input.id ??= newJobId()
           return input
         })
-        return this.#session.tracing.send({ name: 'batch', destination, jobs }, (carrier) => {
-          const traced = jobs.map((job) => withCarrier(job, carrier))
+        return this.#session.tracing.send({ name: 'batch', destination, jobs }, async (carrier) => {
+          const { codec } = this.#session.connection
+          // First, because the encoded size decides where a page is split.
+          const stored = codec ? (await encodeBody(codec, { jobs })).jobs : jobs
+          const traced = stored.map((job) => withCarrier(job, carrier))
           const members = page.map((_, index) => ({ input: traced[index]!, numbering: numberings[index] }))
           return this.#post(all, members, seal, traced[page.length])
         })
@@ -113,8 +117,11 @@ export class Upload {
 
   #number(queue: string, offered: NewJob<unknown>, sent: NewJob<unknown>): Numbering | undefined {
     const { repeats, db } = this.#settings
+    const { codec } = this.#session.connection
+    // A digest can confirm a guess at the payload, and an ID is enough to recognize a repeat.
+    if (codec && sent.id) return withDigest(undefined, queue, { ...offered, data: undefined })
     const numbering = sent.id ? fingerprint(queue, offered, sent) : repeats?.next(queue, offered, sent)
-    return db === undefined && !this.#session.connection.codec ? numbering : withDigest(numbering, queue, sent)
+    return db === undefined && !codec ? numbering : withDigest(numbering, queue, sent)
   }
 
   /** Sends one request, or its halves if it is too large for the server or a proxy. */
@@ -171,7 +178,8 @@ export class Upload {
   async #request(id: string | undefined, json: string): Promise<string> {
     const path = id === undefined ? '/jobBatches' : `${jobBatchPath(id)}:add`
     try {
-      const post = () => this.#session.connection.request<Added>('POST', path, { json, idempotent: true })
+      const post = () =>
+        this.#session.connection.request<Added>('POST', path, { json, idempotent: true, encoded: true })
       const { batch, results } = await (this.#settings.member?.persist(post) ?? post())
       this.#noteSkipped(results)
       return batch.id

@@ -18,7 +18,7 @@ const DEPTH_MAX = 8
 /** In characters. The error of an HTTP client can reach its sockets, so each of its fields has a share of its own. */
 const FIELD_LENGTH_MAX = 16_000
 const ERROR_LENGTH_MAX = 128_000
-const HIDDEN_FIELDS = ['name', 'message', 'stack', 'cause']
+const HIDDEN_FIELDS = ['name', 'message', 'stack', 'cause', 'schemaIssues']
 
 const STANDARD = [
   Error,

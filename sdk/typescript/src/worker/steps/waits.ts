@@ -1,7 +1,7 @@
 /** Sleeps, and waits for signals or children. */
 
 import { hasCode, TerminalError } from '../../base/errors.js'
-import { parse, withHiddenIssues, type StandardSchema } from '../../wire/schema.js'
+import { parse, type StandardSchema } from '../../wire/schema.js'
 import type { Call } from './call.js'
 import { needsNewerServer } from './checks.js'
 import { checkTotal, isCreated, outcomeOfCall, sendChildren } from './children.js'
@@ -75,7 +75,7 @@ export class WaitSteps {
   }
 
   async #outcomeOf(call: Call, { schema, children }: Wait): ReturnType<typeof outcomeOf> {
-    if (!children) return await outcomeOf(call, withHiddenIssues(schema, this.#runner.journal.hidesValues))
+    if (!children) return await outcomeOf(call, schema, this.#runner.journal.hidesValues)
     return { outcome: await outcomeOfCall(this.#runner.journal.children, call.stored as StoredStep, children) }
   }
 
@@ -133,7 +133,8 @@ export class WaitSteps {
 /** Returns the outcome of an ended sleep or wait, and what spares later runs its schema, which could differ then. */
 async function outcomeOf(
   { name, stored }: Call,
-  schema?: StandardSchema
+  schema?: StandardSchema,
+  hidesValues?: boolean
 ): Promise<{ outcome: Outcome; replay?: Replay }> {
   const { state, result, replay } = stored as StoredStep
   if (state === 'timed_out') return { outcome: { error: new SignalTimeoutError(name) } }
@@ -142,7 +143,8 @@ async function outcomeOf(
   if (!schema) return { outcome: { value: result } }
   const given = snapshot(result)
   try {
-    const value = await parse(schema, result, `the data of signal ${JSON.stringify(name)}`, 'data')
+    const subject = `the data of signal ${JSON.stringify(name)}`
+    const value = await parse(schema, result, { subject, field: 'data', hidesValues })
     return { outcome: { value }, replay: { parsed: changesOf(snapshot(value), given) } }
   } catch (error) {
     if (!hasCode(error, 'invalid_field')) return { outcome: { error, keepsSignal: true } }
