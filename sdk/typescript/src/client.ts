@@ -4,7 +4,9 @@ import { now, until } from './base/clock.js'
 import { CONNECT_OPTIONS, type ConnectOptions } from './base/connect-options.js'
 import { checkBoolean, checkFunction, invalidField, MillpondError, refuseUnknown, unless } from './base/errors.js'
 import { isJobId } from './base/ids.js'
+import type { Codec } from './codec/envelope.js'
 import { call, list, pages, toArray } from './http/api.js'
+import { checkCodec, withCodec } from './http/codec-connection.js'
 import { connect, warnIfOverridden, type Connection } from './http/connection.js'
 import { LazyConnection, targetOf, type Target } from './http/lazy-connection.js'
 import { STOP_MARGIN_MS } from './http/retry.js'
@@ -36,12 +38,15 @@ export interface ClientOptions extends ConnectOptions {
    * registered a provider. Default: true.
    */
   tracing?: boolean
+  /** Encodes inputs, results, step results, signals, progress and chunks, for example to encrypt them. Default: none. */
+  codec?: Codec
 }
 
 export class Millpond {
   /** @internal */
   readonly registry: Registry
   readonly #connection: Connection
+  readonly #lazy: LazyConnection | undefined
   readonly #session: Session
   readonly #messages: MessageBatcher
 
@@ -51,14 +56,16 @@ export class Millpond {
   constructor(options: ClientOptions, connection: Connection)
   constructor(options: ClientOptions = {}, given?: Connection) {
     const tracing = checkOptions(options)
-    const connection = given ?? new LazyConnection(targetOf({ ...options }))
+    const plain = given ?? new LazyConnection(targetOf({ ...options }))
+    const connection = withCodec(plain, options)
     this.#connection = connection
     this.#session = new Session(connection, nativeTracing(connection, tracing))
     this.#messages = new MessageBatcher(connection)
     this.registry = new Registry(this.#session)
-    if (connection instanceof LazyConnection) {
+    if (plain instanceof LazyConnection) {
+      this.#lazy = plain
       const { profile } = this.#session.tracing
-      connection.onOpen = () => (profile.attributes = nativeTracing(connection, tracing).profile.attributes)
+      plain.onOpen = () => (profile.attributes = nativeTracing(connection, tracing).profile.attributes)
     }
   }
 
@@ -70,13 +77,13 @@ export class Millpond {
   }
 
   /** @internal */
-  static over(connection: Connection): Millpond {
-    return new Millpond({}, connection)
+  static over(connection: Connection, codec?: Codec): Millpond {
+    return new Millpond({ codec }, connection)
   }
 
   /** @internal Moves a client that has not connected yet, or is closed, to a test server. */
   redirect(target: Target): void {
-    if (!(this.#connection instanceof LazyConnection) || !this.#connection.redirect(target)) {
+    if (!this.#lazy?.redirect(target)) {
       const remedy = 'create it with new Millpond(), and start the test server before its first call'
       throw new MillpondError('invalid_state', `app is already connected: ${remedy}`)
     }
@@ -259,7 +266,7 @@ export class Millpond {
     data?: unknown,
     options: T.SendOptions & InTransaction = {}
   ): Promise<T.PublishResult[]> {
-    return publish(this.#session, event, data, options)
+    return publish(this.#session, { event, taskNames: this.registry.tasks.keys() }, data, options)
   }
 
   /** Waits until the server has done all work that is due: expiry, retention and schedules. */
@@ -279,7 +286,8 @@ export class Millpond {
 
 /** Checks the client's own options, and returns whether it traces. */
 function checkOptions(options: ClientOptions): boolean {
-  refuseUnknown(options, [...CONNECT_OPTIONS, 'tracing'])
+  refuseUnknown(options, [...CONNECT_OPTIONS, 'tracing', 'codec'])
+  checkCodec(options.codec)
   const { tracing = true } = options
   checkBoolean('tracing', tracing)
   return tracing

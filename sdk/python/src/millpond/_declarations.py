@@ -61,8 +61,13 @@ class Declarations:
         results = yield from self._declare("ensure", queues, None, deadline)
         if results is None:
             yield from self._set_up_older_server(queues, [], deadline)
-        else:
+            return
+        try:
             yield from self._annotate(result["queue"] for result in results if result["created"])
+        except MillpondError as error:
+            # A sender's key cannot change a queue. Its worker sets the annotations when it starts.
+            if error.code != "credential_scope":
+                raise
 
     def apply(self, worker_id: str | None) -> Operation[list[str]]:
         """Returns the server's warnings."""

@@ -6,7 +6,13 @@ import { isRecording, record } from '../http/recording.js'
 import { createdIds } from '../send/batching.js'
 import { throughMiddleware } from '../send/outgoing.js'
 import { postJobs } from '../send/traced.js'
-import { flowInTransaction, publishInTransaction, type Db, type InTransaction } from '../transactions/index.js'
+import {
+  flowInTransaction,
+  publishInTransaction,
+  type Db,
+  type InTransaction,
+  type Publication
+} from '../transactions/index.js'
 import { fromWire, rethrowWithClientField, toWire } from '../wire/convert.js'
 import type { FlowJobInput, JobInput } from '../wire/parts.js'
 import type * as T from '../wire/types.js'
@@ -56,21 +62,28 @@ function postFlow(session: Session, inputs: FlowJobInput[], db: Db | undefined):
 /** With `db` the result is empty, because the server finds the subscribers after the commit. */
 export async function publish(
   session: Session,
-  event: string,
+  publication: Publication,
   data: unknown,
   options: T.SendOptions & InTransaction
 ): Promise<T.PublishResult[]> {
+  const { event } = publication
   const { db, ...job } = { ...options, data }
   if (isRecording()) {
     record(event, job)
     return []
   }
-  return throughMiddleware(session, event, [job], (jobs) => postEvent(session, event, toWire(jobs[0]!), db))
+  return throughMiddleware(session, event, [job], (jobs) => postEvent(session, publication, toWire(jobs[0]!), db))
 }
 
-function postEvent(session: Session, event: string, job: JobInput, db: Db | undefined): Promise<T.PublishResult[]> {
+function postEvent(
+  session: Session,
+  publication: Publication,
+  job: JobInput,
+  db: Db | undefined
+): Promise<T.PublishResult[]> {
+  const { event } = publication
   const post = async (carrier?: T.TraceContext) => {
-    if (db !== undefined) return publishInTransaction(session, db, event, job, carrier).then(() => [])
+    if (db !== undefined) return publishInTransaction(session, db, publication, job, carrier).then(() => [])
     const posting = postJobs(session.connection, '/jobs:publish', carrier, (prepare) => ({ event, job: prepare(job) }))
     const response = await posting.catch((error) => rethrowWithClientField(error, /^job\./))
     return fromWire<{ results: T.PublishResult[] }>(response).results

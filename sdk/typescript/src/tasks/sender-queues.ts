@@ -61,7 +61,7 @@ export class SenderQueues {
   #createFirst(name: string): Promise<void> {
     const exists = () => this.noteExists(name)
     const creating = this.ensure(this.withLinked([name])).then(exists, (error: unknown) => {
-      // A key that may only send can still use a queue that exists.
+      // A key that may not create queues can still use a queue that exists.
       if (error instanceof MillpondError && error.status === 403) return exists()
       this.#known.delete(name)
       throw error

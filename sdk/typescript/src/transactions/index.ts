@@ -5,18 +5,22 @@ import { canonicalJobId, isJobId, newJobId } from '../base/ids.js'
 import type { Connection } from '../http/connection.js'
 import { withCarrier, withoutCarrier } from '../tracing/carrier.js'
 import type { Instrumentation } from '../tracing/instrumentation.js'
-import type { JobQueueList } from '../wire/generated.js'
 import type { FlowJobInput, JobInput } from '../wire/parts.js'
 import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
 import type { PendingSendResult, TraceContext } from '../wire/types.js'
+import { queueForBatch, queueForEvent } from './any-queue.js'
 import { checkJob } from './checks.js'
 import { executorOf, type Db } from './db.js'
+import { encodeInOrder } from './encoding.js'
 import { statementChunks } from './sql.js'
 import { ABORTED, Transaction } from './transaction.js'
 
 export type { Db, InTransaction } from './db.js'
 
 type Sender = { connection: Connection; tracing: Instrumentation }
+
+/** @internal An event, and the client's tasks, whose queues can identify the server's database. */
+export type Publication = { event: string; taskNames: Iterable<string> }
 
 /** Returns the prefix of a job's fields in errors. */
 type PathOf = (index: number) => string
@@ -32,6 +36,8 @@ export async function sendInTransaction(
   { timeoutMs, pathOf = listPath }: { timeoutMs: number | undefined; pathOf?: PathOf }
 ): Promise<PendingSendResult[]> {
   const transaction = new Transaction(session.connection, db, timeoutMs)
+  const { codec } = session.connection
+  if (codec) inputs = (await encodeInOrder(codec, db, { jobs: inputs })).jobs
   inputs.forEach((job, index) => checkJob(job, pathOf(index)))
   const jobs = inputs.map(withId)
   const run = async (carrier?: TraceContext) => {
@@ -59,6 +65,8 @@ export async function flowInTransaction(
   if (!first || inputs.length > JOBS_PER_REQUEST) {
     throw invalidField('jobs.length', inputs.length, `1 to ${JOBS_PER_REQUEST}`, JOBS_PER_REQUEST)
   }
+  const { codec } = session.connection
+  if (codec) inputs = (await encodeInOrder(codec, db, { jobs: inputs })).jobs
   const refs = inputs.map(({ ref }) => ref)
   for (const [index, job] of inputs.entries()) {
     const path = listPath(index)
@@ -77,14 +85,16 @@ export async function flowInTransaction(
 export async function publishInTransaction(
   session: Sender,
   db: Db,
-  event: string,
+  { event, taskNames }: Publication,
   input: JobInput,
   carrier: TraceContext | undefined
 ): Promise<void> {
   const transaction = new Transaction(session.connection, db)
   if (typeof event !== 'string' || event === '') throw invalidField('event', event, 'a name')
+  const { codec } = session.connection
+  if (codec) input = (await encodeInOrder(codec, db, { job: input })).job
   checkJob(input, '')
-  const queue = await anyQueue(session.connection)
+  const queue = await queueForEvent(session.connection, transaction, taskNames)
   await transaction.check()
   const [job] = await traced(transaction, [input], carrier)
   // Without a queue there are no subscribers.
@@ -93,7 +103,7 @@ export async function publishInTransaction(
 
 type BatchInput = JobInput & { queue: string }
 
-/** @internal Adds jobs to the batch `id`, or creates one, and returns its ID. Errors count the jobs from `offset`. */
+/** @internal Adds encoded jobs to batch `id`, or creates one, and returns its ID. Errors count the jobs from `offset`. */
 export async function batchInTransaction(
   connection: Connection,
   db: Db,
@@ -109,7 +119,7 @@ export async function batchInTransaction(
     checkJob(job, pathOf(index), ['queue', 'digest', 'repeat'])
     await checkQueues(transaction, job.queue, job, pathOf(index))
   }
-  const queue = all[0]?.queue ?? (await anyQueue(connection))
+  const queue = all[0]?.queue ?? (id && (await queueForBatch(connection, transaction, id)))
   if (queue === undefined) throw new MillpondError('job_not_found', `batch ${id} does not exist`, { value: id })
   await transaction.checkBatches()
   const jobs = body.jobs.map((job) => ('repeat' in job ? job : withId(job)))
@@ -126,12 +136,6 @@ export async function abortTransaction(db: Db, error: unknown): Promise<unknown>
     .catch(() => {})
   if (!(error instanceof MillpondError) || error.message.endsWith(ABORTED)) return error
   return new MillpondError(error.code, error.message + ABORTED, { ...error, cause: error })
-}
-
-/** Any queue will do to verify the database. */
-async function anyQueue(connection: Connection): Promise<string | undefined> {
-  const page = await connection.request<JobQueueList>('GET', '/jobQueues', { query: { page_size: 1 } })
-  return page.job_queues[0]?.id
 }
 
 function withId<Job extends JobInput>(job: Job): Job & { id: string } {

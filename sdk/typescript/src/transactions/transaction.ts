@@ -58,6 +58,11 @@ export class Transaction {
     return this.#connection.databaseSchema ?? DEFAULT_SCHEMA
   }
 
+  /** The name of the queue that this client has read last. */
+  get newestQueue(): string | undefined {
+    return [...this.#queues.keys()].at(-1)
+  }
+
   /** Returns a queue, from the cache unless `fresh`. Fails with `queue_not_found` if it does not exist. */
   async queue(name: string, fresh = false): Promise<wire.JobQueue> {
     if (fresh) this.#queues.delete(name)
@@ -125,7 +130,8 @@ export class Transaction {
     if (allowed === 'true') return id
     if (!allowed)
       throw invalidDb('changes the text that a query returns, as transform.value or transform.row of postgres.js can')
-    throw invalidDb(`has a role that may not use Millpond. Allow it with: select ${this.#schema}.grant_access('ROLE')`)
+    const grant = `select ${this.#schema}.grant_send('ROLE'), or grant_access for a worker`
+    throw invalidDb(`has a role that may not use Millpond. Allow it with: ${grant}`)
   }
 
   #otherDatabase(evidence: string): MillpondError {
