@@ -144,11 +144,11 @@ def test_lost_refused_and_excess_chunks_do_not_harm_a_job(app, proxy, load_tasks
     assert (gaps, "flooded" in logs, process.output().count("is full")) == (["limit"], True, 1)
     proxy.before = lambda _, body: b'"data":"title"' in body and (413, b"<html>")
     chunks, gaps, logs = outcome("tell", "a")
-    assert (chunks[-2:], gaps, logs) == (STORY[2:], ["dropped"], ["paused"])
+    assert (chunks[-2:], gaps, logs) == (STORY[2:], ["dropped"] * (len(STORY) - len(chunks)), ["paused"]) and gaps
     refusals = [(400, b"<html>")] * 2
     proxy.before = lambda path, _: path.endswith(":report") and refusals and refusals.pop()
     chunks, gaps, logs = outcome("tell", "a")
-    assert (chunks[-2:], gaps, logs) == (STORY[2:], ["dropped"], ["paused"])
+    assert (chunks[-2:], gaps, logs) == (STORY[2:], ["dropped"] * (len(STORY) - len(chunks)), ["paused"]) and gaps
     refusals += [(507, b'{"code": "storage_full", "effect": "none"}')]
     assert outcome("tell", "a") == (STORY, [], ["paused"])
     proxy.before = lambda _, body: b'"chunks"' in body and unknown_field("chunks")
@@ -158,9 +158,35 @@ def test_lost_refused_and_excess_chunks_do_not_harm_a_job(app, proxy, load_tasks
 
 def test_a_full_buffer_counts_what_it_drops():
     buffer = ChunkBuffer()
-    assert sum(not buffer.add({"data": number, "after": 1}) for number in range(32 * 999 + 5)) == 5
-    *pages, gap = buffer.take()
-    assert ([len(page) for page in pages], gap, bool(buffer)) == ([999] * 32, [{"after": 1, "dropped": 5}], False)
+    assert sum(not buffer.add({"data": number, "after": number % 2}) for number in range(32_005)) == 5
+    *pages, gaps = buffer.take()
+    assert ([len(page) for page in pages], bool(buffer)) == ([1000] * 32, False)
+    assert gaps == [{"after": 0, "dropped": 3}, {"after": 1, "dropped": 2}]
+
+
+def test_an_emit_outside_steps_warns_once_if_a_step_is_in_flight(caplog):
+    with Millpond(data_dir="data", inline=True) as app:
+
+        @app.task(name="branches")
+        async def branches():
+            job = current_job()
+            await job.astep("alone", job.emit, "a")
+            job.emit("b")
+            for name in ("first", "second"):
+                barrier = asyncio.Barrier(2)
+                step = asyncio.ensure_future(job.astep(name, meet_twice, barrier))
+                await barrier.wait()
+                job.emit(name)
+                await barrier.wait()
+                await step
+
+        async def meet_twice(barrier):
+            await barrier.wait()
+            await barrier.wait()
+
+        branches.enqueue().result()
+    [warning] = [message for message in caplog.messages if "emit()" in message]
+    assert "outside a step while step 'first' was in flight" in warning
 
 
 @pytest.mark.parametrize("mode", ["server", "inline", "unit"])
@@ -169,7 +195,9 @@ def test_every_way_to_run_a_task_records_its_chunks(mode, request):
     tries = ["body", "draft"]
 
     def write():
-        current_job().emit(tries.pop())
+        thread = threading.Thread(target=current_job().emit, args=[tries.pop()])
+        thread.start()
+        thread.join()
         if tries:
             raise OSError
 

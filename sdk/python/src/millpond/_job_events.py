@@ -63,8 +63,8 @@ class DiscardEvent(_Event):
     run: int | None = None
     type: Literal["discard"] = "discard"
 
-    def covers(self, chunk: ChunkEvent) -> bool:
-        """Returns whether the viewer should remove this earlier chunk."""
+    def covers(self, chunk: "ChunkEvent | GapEvent") -> bool:
+        """Returns whether the viewer should remove this earlier chunk or gap."""
         return self.all or chunk.source in self.sources
 
 
@@ -73,6 +73,7 @@ class GapEvent(_Event):
     """The place of chunks that were not stored."""
 
     reason: Literal["dropped", "limit"]
+    source: str
     type: Literal["gap"] = "gap"
 
 

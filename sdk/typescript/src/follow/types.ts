@@ -10,7 +10,7 @@ export type JobEvent<Result = unknown, Chunk = unknown> = { id: string } & (
   | { type: 'progress'; progress: unknown }
   | { type: 'chunk'; data: Chunk; run: number; source: string; step?: string }
   | { type: 'discard'; sources?: string[]; run?: number; all?: boolean }
-  | { type: 'gap'; reason: 'dropped' | 'limit' }
+  | { type: 'gap'; reason: 'dropped' | 'limit'; source: string }
   | { type: 'result'; state: 'completed'; output: Result; outputError?: string }
   | { type: 'result'; state: 'failed' | 'cancelled'; output?: unknown }
 )

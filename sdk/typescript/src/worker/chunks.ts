@@ -1,11 +1,11 @@
-/** The chunks of one attempt that the server does not have yet. A marker takes the place of those that are dropped. */
+/** The chunks of one attempt that the server does not have yet. Each origin's dropped ones leave a marker. */
 
 import { invalidField } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 import { wellFormedJson } from '../base/well-formed.js'
+import { CHUNK_BYTES_MAX } from '../wire/request-limits.js'
 
 /** The server's limits. */
-export const CHUNK_BYTES_MAX = 64 * 1024
 const STREAM_BYTES_MAX = 8 * 1024 * 1024
 const STREAM_CHUNKS_MAX = 100_000
 const REPORT_CHUNKS_MAX = 1000
@@ -35,8 +35,17 @@ interface Entry {
 export function chunkJson(value: unknown): string {
   if (value === undefined) throw invalidField('chunk', value, 'a JSON value')
   const json = wellFormedJson(encode('chunk', value))
-  if (Buffer.byteLength(json) <= CHUNK_BYTES_MAX) return json
-  throw invalidField('chunk', value, `up to ${CHUNK_BYTES_MAX} bytes of JSON`, CHUNK_BYTES_MAX)
+  const bytes = Buffer.byteLength(json)
+  if (bytes <= CHUNK_BYTES_MAX) return json
+  // The error can be stored, so it must not quote what a codec would hide.
+  throw invalidField('chunk', `${bytes} bytes`, `up to ${CHUNK_BYTES_MAX} bytes of JSON`, CHUNK_BYTES_MAX)
+}
+
+function markerOf(markers: Map<string, Entry>, origin: Origin): Entry {
+  const key = JSON.stringify(origin)
+  const marker = markers.get(key) ?? { origin, bytes: 0, count: 0 }
+  markers.set(key, marker)
+  return marker
 }
 
 export class ChunkBuffer {
@@ -47,13 +56,15 @@ export class ChunkBuffer {
   #addedCount = 0
   #endedCount = 0
   readonly #waiters: { count: number; resolve: () => void }[] = []
-  /** The chunks before the entries that were given up. */
+  /** The number of leading entries that mark chunks which were given up. Nothing waits for these. */
   #gapCount = 0
+  /** The markers since the buffer became full, by origin. */
+  readonly #overflow = new Map<string, Entry>()
   #isGapDue = false
   #isClosed = false
 
   get hasUntaken(): boolean {
-    return this.#entries.length > this.#taken || (this.#isGapDue && this.#gapCount > 0)
+    return this.#entries.length > Math.max(this.#taken, this.#isGapDue ? 0 : this.#gapCount)
   }
 
   get isAwaited(): boolean {
@@ -62,11 +73,13 @@ export class ChunkBuffer {
 
   /** Whether the next report should not wait for the interval. */
   get isUrgent(): boolean {
-    return this.isAwaited || this.#entries.length >= REPORT_CHUNKS_MAX || this.#bytes >= REPORT_BYTES_MAX
+    return (
+      this.isAwaited || this.#entries.length - this.#gapCount >= REPORT_CHUNKS_MAX || this.#bytes >= REPORT_BYTES_MAX
+    )
   }
 
   get fitsSettlement(): boolean {
-    return this.#entries.length <= CARRIED_CHUNKS_MAX && this.#bytes <= CARRIED_BYTES_MAX
+    return this.#entries.length - this.#gapCount <= CARRIED_CHUNKS_MAX && this.#bytes <= CARRIED_BYTES_MAX
   }
 
   /** Returns false if the buffer is full. */
@@ -80,15 +93,15 @@ export class ChunkBuffer {
       this.#bytes += bytes
       return true
     }
-    const last = this.#entries.at(-1) as Entry
-    if (last.json === undefined) last.count += 1
-    else this.#entries.push({ origin, bytes: 0, count: 1 })
+    const marker = markerOf(this.#overflow, origin)
+    if (marker.count === 0) this.#entries.push(marker)
+    marker.count += 1
     return false
   }
 
   /** Returns the chunks of the next report. They stay here until `confirm` or `dropTaken`. */
   take(): Chunk[] | undefined {
-    const chunks: Chunk[] = this.#gapCount > 0 ? [{ dropped: this.#gapCount }] : []
+    const chunks: Chunk[] = []
     this.#isGapDue = false
     let total = 0
     for (const { origin, json, bytes, count } of this.#entries) {
@@ -106,19 +119,18 @@ export class ChunkBuffer {
 
   /** Forgets the taken chunks, which are stored. */
   confirm(): void {
-    this.#gapCount = 0
     this.#remove(this.#taken)
   }
 
-  /** Gives up the taken chunks. Their marker gets one report of its own, and then goes with each until it is stored. */
+  /** Gives up the taken chunks. Their markers get one report of their own, and then go with each until stored. */
   dropTaken(): void {
-    this.#isGapDue ||= this.#taken > 0
-    this.#gapCount += this.#remove(this.#taken)
+    this.#isGapDue ||= this.#taken > this.#gapCount
+    this.#drop(this.#taken)
   }
 
   /** Leaves what a settlement can carry. */
   dropBacklog(): void {
-    this.#gapCount += this.#remove(this.fitsSettlement ? this.#taken : this.#entries.length)
+    this.#drop(this.fitsSettlement ? this.#taken : this.#entries.length)
     this.retryGap()
   }
 
@@ -129,7 +141,7 @@ export class ChunkBuffer {
 
   /** Resolves once the chunks so far are stored or given up. It returns no promise if there are none. */
   drained(): Promise<void> | undefined {
-    if (this.#entries.length === 0) return undefined
+    if (this.#entries.length === this.#gapCount) return undefined
     return new Promise((resolve) => this.#waiters.push({ count: this.#addedCount, resolve }))
   }
 
@@ -140,14 +152,24 @@ export class ChunkBuffer {
     this.confirm()
   }
 
-  /** Removes leading entries, and returns the number of chunks that they stand for. */
-  #remove(length: number): number {
+  /** Replaces leading entries with markers. */
+  #drop(length: number): void {
+    const markers = new Map<string, Entry>()
+    for (const { origin, count } of this.#remove(Math.max(length, this.#gapCount)))
+      markerOf(markers, origin).count += count
+    this.#entries.unshift(...markers.values())
+    this.#gapCount = markers.size
+  }
+
+  /** Removes leading entries, and returns them. */
+  #remove(length: number): Entry[] {
     const removed = this.#entries.splice(0, length)
     this.#taken = 0
     for (const { bytes } of removed) this.#bytes -= bytes
-    const total = removed.reduce((sum, { count }) => sum + count, 0)
-    this.#endedCount += total
+    this.#endedCount += removed.slice(this.#gapCount).reduce((sum, { count }) => sum + count, 0)
+    this.#gapCount = Math.max(this.#gapCount - length, 0)
+    this.#overflow.clear()
     while ((this.#waiters[0]?.count ?? Infinity) <= this.#endedCount) this.#waiters.shift()?.resolve()
-    return total
+    return removed
   }
 }

@@ -3,9 +3,11 @@
 import { isDeepStrictEqual } from 'node:util'
 
 import { wellFormedJson } from '../base/well-formed.js'
-import { CHUNK_BYTES_MAX, type Origin } from './chunks.js'
+import { CHUNK_BYTES_MAX } from '../wire/request-limits.js'
+import type { Origin } from './chunks.js'
 
 const HIGH_SURROGATE = /[\ud800-\udbff]/
+const LEADING_LOW_SURROGATE = /^[\udc00-\udfff]/
 const OUTSIDE_STEPS = ''
 
 export interface StepName {
@@ -13,11 +15,18 @@ export interface StepName {
   occurrence?: number
 }
 
+interface Held {
+  half: string
+  origin: Origin
+  /** Whether another value has followed. The half then only completes a character, since U+FFFD would be out of place. */
+  isPassed?: boolean
+}
+
 const keyOf = (step?: StepName) => (step ? `${step.occurrence ?? 1} ${step.name}` : OUTSIDE_STEPS)
 
 export class SurrogateJoiner {
   readonly #add: (json: string, origin: Origin) => void
-  readonly #held = new Map<string, { half: string; origin: Origin }>()
+  readonly #held = new Map<string, Held>()
 
   constructor(add: (json: string, origin: Origin) => void) {
     this.#add = add
@@ -30,8 +39,10 @@ export class SurrogateJoiner {
       const held = this.#held.get(earlier)
       if (held && !isDeepStrictEqual(held.origin, origin)) this.#release(earlier)
     }
+    const own = this.#held.get(key)
+    if (own && typeof value !== 'string') own.isPassed = true
     if (typeof value !== 'string' || value === '') return this.#add(json, origin)
-    let text = (this.#held.get(key)?.half ?? '') + value
+    let text = own && (!own.isPassed || LEADING_LOW_SURROGATE.test(value)) ? own.half + value : value
     this.#held.delete(key)
     const half = text.slice(-1)
     if (HIGH_SURROGATE.test(half)) {
@@ -55,7 +66,7 @@ export class SurrogateJoiner {
   #release(key: string): void {
     const held = this.#held.get(key)
     this.#held.delete(key)
-    if (held) this.#addText(held.half, held.origin)
+    if (held && !held.isPassed) this.#addText(held.half, held.origin)
   }
 
   #addText(text: string, origin: Origin): void {

@@ -75,6 +75,35 @@ test('a character that is split over two chunks is rejoined, also in task.run', 
   assert.deepEqual(await streamOf((await start(t, handler)).handle), [...emitted, 'completed'])
 })
 
+test('a lone half does not appear behind a later value', async () => {
+  const emitted = []
+  const handler = (_, { emit }) => ['a\ud83d', 1, 'b\ud83d', 2].forEach(emit)
+  await fixture.millpond.task('lone', handler).run(null, { emitted })
+  assert.deepEqual(emitted, ['a', 1, 'b', 2])
+})
+
+test('an emit outside steps warns once if a step is in flight', async (t) => {
+  const { handle } = await start(t, async ({ emit, step }) => {
+    await step('alone', () => emit('a'))
+    emit('b')
+    await Promise.all([step('first', () => {}), emit('c')])
+    await Promise.all([step('second', () => {}), emit('d')])
+  })
+  await handle.result()
+  const { logs } = await handle.get()
+  assert.equal(logs.length, 1)
+  assert.match(logs[0].text, /outside a step while step .first. was in flight/)
+})
+
+test('a gap is discarded with its try', async (t) => {
+  const tries = ['kept', LARGE]
+  const handler = ({ emit, step }) =>
+    step('write', () => (emit(tries.pop()), assert.equal(tries.length, 0)), { retries: 1, retryDelayMs: 0 })
+  const { handle } = await start(t, handler, { refuse: ({ body }) => body.includes(LARGE) && 413 })
+  const [gap, discard, chunk] = (await collect(handle.events())).filter(({ type }) => /chunk|gap|discard/.test(type))
+  assert.deepEqual([gap.reason, discard.sources, chunk.data], ['dropped', [gap.source], 'kept'])
+})
+
 test('half of a character stays with its source, and arrives when that ends', async (t) => {
   const { handle } = await start(t, async ({ emit, step }) => {
     emit('a\ud83d')

@@ -1,4 +1,4 @@
-// Relayed responses that a client reads slowly, or not at all.
+// Relayed responses that wait for an event, or that a client reads slowly or not at all.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -60,4 +60,23 @@ test('an owner that stops finishes a response that is being read', async (t) => 
   await eventually('it keeps its lease', async () => (await query(database, renewal))[0].at > at + 1.5)
   assert.equal((await json(response)).messages.length, MESSAGES)
   await closing
+})
+
+test('a viewer gets each chunk through the relay while its job runs', async (t) => {
+  const database = await postgres.createDatabase()
+  const owner = await connectHost(t, { database })
+  await untilOwner(database, owner.server)
+  const other = await connectHost(t, { database })
+  const seen = []
+  const task = owner.task('chat', async (words, job) => {
+    for (const word of words) {
+      job.emit(word)
+      await eventually('the viewer has it', () => seen.includes(word))
+    }
+  })
+  const { id } = await task.enqueue(['a', 'b'])
+  await owner.work({ handleSignals: false })
+  for await (const { type, data, state } of other.task('chat').job(id).events())
+    if (type === 'chunk' || type === 'result') seen.push(data ?? state)
+  assert.deepEqual(seen, ['a', 'b', 'completed'])
 })

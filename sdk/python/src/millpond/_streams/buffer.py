@@ -3,8 +3,7 @@
 from .._records import Wire
 from .._wire.json import encode
 
-# It leaves room in a report for the gap of a refused one.
-_PAGE_CHUNKS_MAX = 999
+PAGE_CHUNKS_MAX = 1000
 # With a report's logs, it is below the default limit of nginx.
 _PAGE_BYTES_MAX = 512 << 10
 _PAGES_MAX = 32
@@ -14,31 +13,53 @@ class ChunkBuffer:
     def __init__(self) -> None:
         self._pages: list[list[Wire]] = []
         self._last_page_bytes = 0
+        self._overflow = _Gaps()
 
     def __bool__(self) -> bool:
         return bool(self._pages)
 
     def add(self, chunk: Wire) -> bool:
         """Returns false if it drops the chunk."""
-        if len(self._pages) > _PAGES_MAX:
-            self._pages[-1][0]["dropped"] += 1
+        if self._overflow.by_origin:
+            self._overflow.add(chunk)
             return False
         size = len(encode(chunk))
-        if self._pages and len(self._pages[-1]) < _PAGE_CHUNKS_MAX and self._last_page_bytes + size <= _PAGE_BYTES_MAX:
+        if self._pages and len(self._pages[-1]) < PAGE_CHUNKS_MAX and self._last_page_bytes + size <= _PAGE_BYTES_MAX:
             self._pages[-1].append(chunk)
             self._last_page_bytes += size
-        else:
-            self._pages.append([chunk if len(self._pages) < _PAGES_MAX else gap_for([chunk])])
+        elif len(self._pages) < _PAGES_MAX:
+            self._pages.append([chunk])
             self._last_page_bytes = size
-        return len(self._pages) <= _PAGES_MAX
+        else:
+            self._overflow.add(chunk)
+        return not self._overflow.by_origin
 
     def take(self) -> list[list[Wire]]:
-        pages = self._pages
+        pages = self._pages + _paged(list(self._overflow.by_origin.values()))
         self._pages = []
+        self._overflow = _Gaps()
         return pages
 
 
-def gap_for(chunks: list[Wire]) -> Wire:
-    """Returns the item that reports these chunks as dropped."""
-    source = {name: value for name, value in chunks[0].items() if name != "data"}
-    return source | {"dropped": sum(chunk.get("dropped", 1) for chunk in chunks)}
+class _Gaps:
+    """One gap for each origin, because it is discarded with that origin's chunks."""
+
+    def __init__(self) -> None:
+        self.by_origin: dict[str, Wire] = {}
+
+    def add(self, chunk: Wire) -> None:
+        origin = {name: chunk[name] for name in ("after", "step") if name in chunk}
+        gap = self.by_origin.setdefault(repr(origin), origin | {"dropped": 0})
+        gap["dropped"] += chunk.get("dropped", 1)
+
+
+def gaps_for(chunks: list[Wire]) -> list[Wire]:
+    """Returns the items that report these chunks as dropped."""
+    gaps = _Gaps()
+    for chunk in chunks:
+        gaps.add(chunk)
+    return list(gaps.by_origin.values())
+
+
+def _paged(chunks: list[Wire]) -> list[list[Wire]]:
+    return [chunks[start : start + PAGE_CHUNKS_MAX] for start in range(0, len(chunks), PAGE_CHUNKS_MAX)]

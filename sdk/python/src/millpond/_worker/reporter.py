@@ -9,7 +9,7 @@ from typing import Any
 from .._errors import MillpondError
 from .._http.connection import is_transient, is_worker_outage
 from .._records import Wire
-from .._streams.buffer import ChunkBuffer, gap_for
+from .._streams.buffer import PAGE_CHUNKS_MAX, ChunkBuffer, gaps_for
 from .._warnings import warn_once
 from .link import Link
 from .settings import logger
@@ -33,7 +33,7 @@ class Reporter:
         self._characters = 0
         self._chunks = ChunkBuffer()
         self._takes_chunks = True
-        self._unsent_gap: list[Wire] = []
+        self._unsent_gaps: list[Wire] = []
         self._number = 0
         self._refused = False
         self._lone_failures = 0
@@ -74,8 +74,8 @@ class Reporter:
 
     async def flush(self) -> None:
         """Does not wait for later additions, because another branch of the task can go on emitting."""
-        if self._unsent_gap and self._stored.is_set():
-            self.add("chunk", self._unsent_gap.pop())
+        if self._unsent_gaps and self._stored.is_set():
+            self.add("chunk", self._unsent_gaps.pop())
         self._flush_count += 1
         self._ending.set()
         self._urgent.set()
@@ -107,10 +107,14 @@ class Reporter:
         return reports
 
     async def _store(self, report: Wire) -> None:
-        """Repeats a refused report with a gap for its chunks, and then without, to save its progress and logs."""
+        """Repeats a refused report with gaps for its chunks, and then without, to save its progress and logs."""
+        page = report.pop("chunks", [])
+        if page and len(self._unsent_gaps) + len(page) > PAGE_CHUNKS_MAX:
+            await self._store({})
         self._number += 1
-        chunks = self._unsent_gap + report.pop("chunks", [])
-        self._unsent_gap = []
+        room = PAGE_CHUNKS_MAX - len(page)
+        chunks = self._unsent_gaps[:room] + page
+        del self._unsent_gaps[:room]
         if chunks and self._takes_chunks:
             if not (refusal := await self._persist(report | {"chunks": chunks})):
                 return
@@ -119,10 +123,10 @@ class Reporter:
                 warn_once("emit() needs a newer Millpond server, so chunks are dropped; upgrade it")
             else:
                 self._warn_of_gap(f"{refusal.code}, status {refusal.status}")
-                gap = [gap_for(chunks)]
-                if not await self._persist(report | {"chunks": gap}):
+                gaps = gaps_for(chunks)
+                if not await self._persist(report | {"chunks": gaps}):
                     return
-                self._unsent_gap = gap
+                self._unsent_gaps = gaps_for(gaps + self._unsent_gaps)
         if any(report.values()) or "progress" in report:
             await self._store_without_chunks(report)
 

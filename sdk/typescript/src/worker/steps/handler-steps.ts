@@ -70,6 +70,7 @@ export class HandlerSteps {
   #input: { given: unknown; parsed: unknown } | undefined
   #parts: Parts | undefined
   #firstEmittingOrder: number | undefined
+  #hasWarnedOfEmit = false
   /** Ends `run`. It is unset once the handler has ended or was left behind. */
   #resolve: ((result: unknown) => void) | undefined
 
@@ -108,6 +109,7 @@ export class HandlerSteps {
     const runner = this.#parts?.runner
     const step = runner && enclosingStep(runner.journal.job)
     if (step) return { step: { name: step.name, occurrence: step.occurrence, try: step.try } }
+    if (runner) this.#warnOfParallelEmit(runner)
     this.#firstEmittingOrder ??= firstEmittingOrder(this.#stored.steps)
     const after = runner?.sequence.receivedOrder ?? 0
     return after < this.#firstEmittingOrder ? undefined : { after }
@@ -117,6 +119,15 @@ export class HandlerSteps {
   noteActivity(subject: string): void {
     const state = this.#parts?.runner.state
     if (state?.name === 'suspended') state.suspension.noteActivity(subject)
+  }
+
+  /** A later run cannot tell how far one branch had come when the outcome of another was stored. */
+  #warnOfParallelEmit(runner: StepRunner): void {
+    const call = this.#hasWarnedOfEmit ? undefined : runner.callInFlight
+    if (!call) return
+    this.#hasWarnedOfEmit = true
+    const problem = `emit() was called outside a step while ${call.label} was in flight`
+    runner.journal.warn(`${problem}, so a later run can repeat or lose the chunk; emit inside a step`)
   }
 
   #open(): Parts {

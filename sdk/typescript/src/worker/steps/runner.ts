@@ -102,6 +102,13 @@ export class StepRunner {
     return this.#hasThrown
   }
 
+  /** A call whose outcome can be stored while code outside steps is running. */
+  get callInFlight(): Call | undefined {
+    return [...this.#active, ...this.parked.calls].find(
+      (call) => !call.hasLost && (call.isAwaited || call.kind === 'run')
+    )
+  }
+
   /** Whether the next step is left to another worker. */
   get mustStop(): boolean {
     return (this.journal.stopProgress ?? -1) >= (this.#style === 'pending' ? 0 : STOP_GRACE_SHARE)
