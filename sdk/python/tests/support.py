@@ -118,10 +118,10 @@ def is_running(pid):
     return False
 
 
-def request(url, body=None):
+def request(url, body=None, **headers):
     data = None if body is None else json.dumps(body).encode()
     with urllib.request.urlopen(
-        urllib.request.Request(url, data, {"content-type": "application/json"}), timeout=WAIT
+        urllib.request.Request(url, data, {"content-type": "application/json", **headers}), timeout=WAIT
     ) as reply:
         return json.load(reply)
 
@@ -140,6 +140,17 @@ class Server:
     def kill(self):
         self.process.kill()
         self.process.wait()
+
+
+class SecuredServer(Server):
+    ADMIN_KEY = "the-admin-key-of-a-test"
+
+    def __init__(self, *arguments):
+        Path("admin.key").write_text(self.ADMIN_KEY)
+        super().__init__("--admin-key-file", "admin.key", *arguments)
+
+    def create_key(self, **fields):
+        return request(f"{self.url}/v1/keys", fields, authorization=f"Bearer {self.ADMIN_KEY}")["secret"]
 
 
 class Postgres:

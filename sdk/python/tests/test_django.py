@@ -9,7 +9,7 @@ from pathlib import Path
 import django
 import psycopg
 import pytest
-from support import ROOT, WAIT, Server, blocks, patch_worker, timeouts_after
+from support import ROOT, WAIT, SecuredServer, Server, blocks, patch_worker, timeouts_after
 
 # The fixtures hide the certificates that an install needs.
 ENVIRONMENT = dict(os.environ)
@@ -109,6 +109,41 @@ def run(spawn):
         return process.output()
 
     return run
+
+
+def test_results_with_a_sender_key(run, request):
+    server = SecuredServer("--data-dir", "server")
+    request.addfinalizer(server.kill)
+    script = f"""
+        from millpond import MillpondError
+        result = echo.enqueue(1)
+        assert echo.get_result(result.id).args == [1]
+        with pytest.raises(MillpondError, match="default"):
+            backend.get_result(str(uuid.uuid4()))
+        options = dict(url="{server.url}", api_key="{server.create_key(role="sender", no_payloads=True)}")
+        with pytest.raises(MillpondError, match="hides payloads"):
+            type(get_backend())("blind", dict(QUEUES=["slow"], OPTIONS=options)).get_result(result.id)
+    """
+    run(script, url=server.url, api_key=server.create_key(role="sender", queues=["slow"]))
+
+
+def test_a_codec_in_the_settings_reaches_the_worker(run, server):
+    class Source(str):
+        __repr__ = str.__str__
+
+    Path("mirror.py").write_text("class Mirror:\n    encode = decode = staticmethod(lambda text: text[::-1])")
+    script = f"""
+        from millpond import CodecError, Millpond
+        result = add.enqueue("ab", "c")
+        drain()
+        result.refresh()
+        assert (result.args, result.return_value) == (["ab", "c"], "abc")
+        job = Millpond(url="{server.url}").job_queue("default").job(result.id).get()
+        assert (list(job.data), job.output["$encoded"]) == (["task", "$encoded"], '"cba"')
+        backend.options["codec"].decode = int
+        pytest.raises(CodecError, result.refresh)
+    """
+    run(script, url=server.url, codec=Source("__import__('mirror').Mirror()"))
 
 
 def test_results_errors_and_signals(run):
