@@ -1,4 +1,4 @@
-// One process serves the API and works the tasks.
+// Serves the API, and also works the tasks unless `--web` leaves them to worker.ts.
 
 import { once } from 'node:events'
 import { createServer, type ServerResponse } from 'node:http'
@@ -24,8 +24,10 @@ function stream({ status, headers, body }: Response, response: ServerResponse): 
   else response.end()
 }
 
-await createTables()
-await app.work()
+if (!process.argv.includes('--web')) {
+  await createTables()
+  await app.work()
+}
 
 const shutdown = new AbortController()
 const server = createServer(async (request, response) => {

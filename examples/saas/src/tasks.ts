@@ -8,7 +8,9 @@ import { z } from 'zod'
 
 import { contacts, databaseUrl, db, invoices, refunds, tenants } from './db.js'
 
-export const app = new Millpond({ database: databaseUrl })
+// Without the URL of a separate server, the SDK runs one on the database. It reads MILLPOND_API_KEY by itself.
+const url = process.env.MILLPOND_URL
+export const app = new Millpond(url ? { url } : { database: databaseUrl })
 
 export const ForTenant = z.object({ tenantId: z.uuid() })
 export const NewInvoice = z.object({ cents: z.int32().positive(), dueAt: z.iso.datetime() })

@@ -1,7 +1,7 @@
 // Runs examples/saas from the archives, on PostgreSQL.
 
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,9 +12,11 @@ import pg from 'pg'
 import { env, offlineProject, platformArchive, run, sdkArchive } from '../support/archives.mjs'
 import { openPage } from '../support/browser.mjs'
 import { collect } from '../support/client.mjs'
+import { startSecuredServer } from '../support/keys.mjs'
+import { blocks } from '../support/page.mjs'
 import { query, startPostgres } from '../support/postgres.mjs'
 import { halt, serversOf } from '../support/processes.mjs'
-import { repository, temporaryDirectory } from '../support/server.mjs'
+import { binary, repository, temporaryDirectory } from '../support/server.mjs'
 import { eventually } from '../support/wait.mjs'
 
 const project = temporaryDirectory()
@@ -30,14 +32,19 @@ before(async () => {
   await run(await offlineProject(project), 'npm', 'install', sdkArchive, platformArchive)
 })
 
-/** Starts the example, with the arguments of `npm start`. */
-async function start(t, databaseUrl) {
-  const [, ...args] = JSON.parse(readFileSync(join(project, 'package.json'), 'utf8')).scripts.start.split(' ')
-  const child = spawn(process.execPath, args, { cwd: project, env: { ...env, DATABASE_URL: databaseUrl, PORT: '0' } })
+/** Starts a process with the arguments of one of the example's npm scripts. */
+function startScript(t, script, variables) {
+  const [, ...args] = JSON.parse(readFileSync(join(project, 'package.json'), 'utf8')).scripts[script].split(' ')
+  const child = spawn(process.execPath, args, { cwd: project, env: { ...env, ...variables, PORT: '0' } })
   t.after(() => child.kill('SIGKILL'))
   const closed = once(child, 'close')
   const output = { stdout: '', stderr: '' }
   for (const name in output) child[name].on('data', (chunk) => (output[name] += chunk))
+  return { child, closed, output }
+}
+
+async function start(t, databaseUrl, script = 'start', variables = {}) {
+  const { child, closed, output } = startScript(t, script, { ...variables, DATABASE_URL: databaseUrl })
   const [, url] = await eventually('the example listens', () => {
     assert.equal(child.exitCode, null, output.stderr)
     return /listening on (.+)\n/.exec(output.stdout)
@@ -206,4 +213,45 @@ test('the SaaS example shows a browser the same text after a reload, a server ki
   assert.match(await (await fetch(`${url}${statement.page}/events`)).text(), /"run":2/)
   child.kill('SIGTERM')
   assert.deepEqual(await closed, [0, null])
+})
+
+test("the SaaS example runs on its README's sender key, send-only role and worker key", async (t) => {
+  const postgres = await startPostgres()
+  const server = await startSecuredServer({ databaseUrl: postgres.url })
+  t.after(() => server.stop().then(() => postgres.stop()))
+  const [, section] = readFileSync(join(project, 'README.md'), 'utf8').split('## With a separate server')
+  await query(postgres.url, blocks(section, 'sql')[0])
+  const access = (key) => ({ MILLPOND_URL: server.url, MILLPOND_API_KEY: key })
+  const script = `npx() { shift; "${binary}" "$@"; }\n${blocks(section, 'sh')[0]}printf %s "$WORKER_KEY $WEB_KEY"`
+  const keys = execFileSync('sh', ['-euc', script], { env: access(server.adminKey), encoding: 'utf8', stdio: 'pipe' })
+  const [workerKey, webKey] = keys.split(' ')
+  const urlOf = (role) => postgres.url.replace('postgres@', `${role}@`)
+
+  const worker = startScript(t, 'worker', { ...access(workerKey), DATABASE_URL: urlOf('worker') })
+  const web = await start(t, urlOf('web'), 'web', access(webKey))
+  await eventually('the worker starts', () => worker.output.stdout || worker.output.stderr)
+  assert.equal(worker.output.stderr, '')
+  async function post(path, body) {
+    const response = await web.request(path, body)
+    assert.ok(response.status < 300, web.output.stderr)
+    return response
+  }
+
+  const acme = await post('/tenants', { name: 'Acme', email: 'ada@example.com' })
+  assert.deepEqual(await web.resultOf(acme), { sentTo: 'ada@example.com' })
+  const tenant = `/tenants/${acme.id}`
+  await web.resultOf(await post(`${tenant}/invoices`, { cents: 4900, dueAt: '2030-01-31T00:00:00Z' }))
+  await web.resultOf(await post(`${tenant}/imports`, { emails: ['eve@example.com'] }))
+  const refund = await post(`${tenant}/refunds`, { cents: 900 })
+  await post(`${refund.job}/approval`, { approved: true, by: 'Grace' })
+  assert.deepEqual(await web.resultOf(refund), { outcome: 'paid' })
+  const { page } = await post(`${tenant}/statements`, {})
+  const events = await (await fetch(`${web.url}${page}/events`)).text()
+  const words = [...events.matchAll(/^data: (.*)/gm)].map(([, event]) => JSON.parse(event).data)
+  assert.equal(words.join(''), 'You have 1 contacts. We have sent you 1 invoices. ')
+
+  for (const { child, closed, output } of [web, worker]) {
+    child.kill('SIGTERM')
+    assert.deepEqual({ exit: await closed, stderr: output.stderr }, { exit: [0, null], stderr: '' })
+  }
 })

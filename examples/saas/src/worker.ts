@@ -1,0 +1,13 @@
+// Works the tasks, for a web process that runs with `--web`.
+
+import { createTables, db } from './db.js'
+import { app } from './tasks.js'
+
+await createTables()
+await app.work()
+console.log('working')
+
+// Running handlers need the pool, so it closes last.
+await new Promise((resolve) => process.on('SIGTERM', resolve).on('SIGINT', resolve))
+await app.close()
+await db.$client.end()
