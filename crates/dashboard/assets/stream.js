@@ -7,7 +7,7 @@ const STREAM_INTERVAL_MS = 250
  * @typedef {{ id: string } & (
  *   | { type: 'chunk', data: string, source: string }
  *   | { type: 'discard', sources?: string[], all?: boolean }
- *   | { type: 'gap', reason: string }
+ *   | { type: 'gap', reason: string, source: string }
  *   | { type: 'state' | 'position' | 'progress' | 'result' }
  * )} JobEvent
  * @typedef {{ events?: JobEvent[], done?: boolean, error?: object }} JobNews
@@ -42,6 +42,7 @@ function showEvent(view, event) {
     }
   } else if (event.type === 'gap') {
     const note = view.appendChild(document.createElement('p'))
+    note.dataset.source = event.source
     note.textContent = event.reason === 'limit' ? 'The stream is full. Later chunks were dropped.' : 'Chunks were dropped here.'
   }
 }

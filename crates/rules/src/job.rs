@@ -38,6 +38,7 @@ pub use declaration::{
 };
 pub use fetch::rate::RateLimit;
 pub use flow::{FlowMember, FlowPlace, Members, OnParentFailure};
+pub use follow::successor::JobIdentity;
 pub use follow::{FollowCursor, FollowedJob, JobEvent, JobNews, Position};
 pub use intake::edit::{EditAction, JobEdit, SkippedEdit};
 pub use journal::{

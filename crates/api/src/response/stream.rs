@@ -13,7 +13,7 @@ use crate::words::{GapReason, JobEventType, JobState};
 pub struct JobReported {
     /// The job, if it is still active under the lease.
     pub ids: Vec<Uuid>,
-    /// `true` if its stream has reached a limit, and takes no more chunks.
+    /// `true` if its stream has reached a limit, and takes no more chunks of this run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stream_full: Option<bool>,
 }
@@ -43,7 +43,7 @@ pub struct JobNews {
 /// An error that concerns one job of a poll.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FollowError {
-    /// `job_not_found`, or `invalid_field` for its `after`.
+    /// `job_not_found`, `credential_scope`, or `invalid_field` for its `after`.
     pub code: String,
     /// A description.
     pub detail: String,
@@ -81,7 +81,7 @@ pub struct JobEvent {
     /// `position`: when it would start at the queue's recent rate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_time: Option<Time>,
-    /// `progress`: the latest value.
+    /// `progress`: the latest value, or `null` once the job starts over.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub progress: Option<Json>,
     /// `chunk`: the value that the handler emitted.
@@ -90,7 +90,7 @@ pub struct JobEvent {
     /// `chunk` and `discard`: the number of the run, from 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run: Option<u32>,
-    /// `chunk`: the name by which a `discard` withdraws it.
+    /// `chunk` and `gap`: the name by which a `discard` withdraws it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
     /// `chunk`: the name of its step.

@@ -1,4 +1,4 @@
-//! Jobs, steps, flows, schedules and samples survive a backup and restore, and an export to PostgreSQL and back.
+//! Jobs, steps, streams, flows, schedules and samples survive a backup and restore, and an export to PostgreSQL and back.
 
 use std::path::Path;
 
@@ -18,6 +18,7 @@ struct Contents {
     large: String,
     flow: Value,
     journal: Value,
+    stream: Vec<Value>,
 }
 
 /// Returns a JSON string of exactly 4 MiB in which no chunk repeats another.
@@ -54,14 +55,17 @@ impl Contents {
             large: large.trim_end().to_owned(),
             flow: schema::check("job-flow", &flow)[0]["ids"].clone(),
             journal: journal(server),
+            stream: stream(server),
         };
         assert_eq!((contents.jobs.len(), contents.samples.is_empty()), (7, false));
+        assert_eq!(contents.stream.len(), 3);
         contents
     }
 
     fn assert_in(&self, server: &Server) {
         assert_eq!(jobs(server), self.jobs);
         assert_eq!(journal(server), self.journal);
+        assert_eq!(stream(server), self.stream);
         assert_eq!(queues(server), self.queues);
         assert_eq!(server.json("schedule-list", &[]), self.schedules);
         let samples = server.json("stats", &[QUEUE]);
@@ -84,7 +88,7 @@ impl Contents {
 
 const WITH_STEPS: &str = "0123456789abcdef0123456789abcdef";
 
-/// Creates a ready job with an input and a failed step.
+/// Creates a ready job with an input, a failed step and a stream of two pages.
 fn store_steps(server: &Server) {
     let call = |target: &str, body| server.post(&format!("/v1/jobQueues{target}"), &body).1;
     call("?queue_id=steps", json!({}));
@@ -99,11 +103,24 @@ fn store_steps(server: &Server) {
         step["replay"] = json!("x".repeat(200));
         assert_eq!(call("/steps:step", json!({ "steps": [step] }))["results"][0]["outcome"], "stored");
     }
+    let chunks = json!([{ "data": "x".repeat(3_000) }, { "dropped": 1 }, { "data": 1, "after": 1 }]);
+    call(
+        "/steps:report",
+        json!({ "id": WITH_STEPS, "lease_generation": generation, "number": 1, "chunks": chunks }),
+    );
     server.run(&["job", "release", "steps", WITH_STEPS]).done();
 }
 
 fn journal(server: &Server) -> Value {
     json!(["", "/steps"].map(|rest| server.get(&format!("/v1/jobQueues/steps/jobs/{WITH_STEPS}{rest}"))))
+}
+
+/// Returns the chunks and gaps with their event IDs, from which viewers resume.
+fn stream(server: &Server) -> Vec<Value> {
+    let (_, news) =
+        server.post("/v1/jobs:follow", &json!({ "jobs": [{ "queue": "steps", "id": WITH_STEPS }] }));
+    let events = news["jobs"][0]["events"].as_array().expect("events");
+    events.iter().filter(|event| event["source"].is_string()).cloned().collect()
 }
 
 /// Returns every job. Long payloads are cut, so that a failed assertion stays readable.

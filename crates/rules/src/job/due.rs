@@ -158,7 +158,7 @@ impl Transaction<'_> {
         job.edit().keep_until = job.row.keep_until.min(expires_at);
         job.enqueue(self.now);
         if let Some(refusal) = self.save(None, Some(&job))? {
-            self.mark_refused(&mut job, refusal);
+            self.mark_refused(&mut job, refusal)?;
             self.save(None, Some(&job))?;
         }
         Ok(())

@@ -4,8 +4,9 @@
 
 mod cursor;
 mod events;
+pub(super) mod forwards;
 pub(super) mod line;
-mod successor;
+pub(super) mod successor;
 
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ pub use line::Position;
 
 use self::events::Viewer;
 use self::line::Lines;
+use self::successor::Destination;
 use super::transaction::Transaction;
 use crate::apply::{Step, Stop};
 use crate::command::WaiterId;
@@ -38,6 +40,8 @@ pub struct FollowedJob {
     pub id: JobId,
     /// The text of the last event's [`FollowCursor`]. Default: the start.
     pub after: Option<Box<str>>,
+    /// Whether to leave out its stream and progress, whose digests in a cursor would reveal them.
+    pub omits_contents: bool,
 }
 
 /// What a poll has found for one job.
@@ -65,7 +69,7 @@ pub enum JobEvent {
     Item(StreamItem),
     /// Its place among the ready jobs.
     Position(Position),
-    /// Its progress, as JSON.
+    /// Its progress, as JSON. It is `null` once the job starts over.
     Progress(Box<str>),
     /// Its end.
     Result {
@@ -137,11 +141,14 @@ impl Transaction<'_> {
                 return Ok(());
             };
             match transaction.last_successor(&followed.queue, followed.id)? {
-                Some(job) => {
-                    poll.jobs.push((job.queue.queue, job.row.id));
-                    viewers.push((index, Viewer::new(job, cursor)));
+                Destination::Distant => {
+                    poll.news.push((index, JobNews::Events { events: Vec::new(), is_done: false }))
                 }
-                None => poll.news.push((index, JobNews::Missing)),
+                Destination::Job(job) => {
+                    poll.jobs.push((job.queue.queue, job.row.id));
+                    viewers.push((index, Viewer::new(*job, cursor, followed.omits_contents)));
+                }
+                Destination::Missing => poll.news.push((index, JobNews::Missing)),
             }
             Ok(())
         })?;

@@ -136,7 +136,7 @@ impl Transaction<'_> {
         let (mut job, payload) = self.draft(queue, new);
         let refusal = self.admit_or_debounce(&job, &payload, new)?;
         if let Some(refusal) = refusal.filter(|refusal| refusal.reason != RefusalReason::DuplicateId) {
-            self.mark_refused(&mut job, refusal);
+            self.mark_refused(&mut job, refusal)?;
             self.admit(&job, &payload)?;
         }
         Ok(())
@@ -164,7 +164,7 @@ impl Transaction<'_> {
             row.in_flow = false;
             row.blocking = false;
             row.pending_parents = 0;
-            transaction.mark_refused(&mut job, refusal.unwrap_or(first));
+            transaction.mark_refused(&mut job, refusal.unwrap_or(first))?;
             match stored {
                 Some(stored) => transaction.replace(&stored, &job),
                 None => transaction.admit(&job, &payload).map(drop),

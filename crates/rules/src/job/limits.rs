@@ -137,17 +137,19 @@ pub const CHUNK_BYTES_MAX: usize = 64 << 10;
 pub const CHUNKS_PER_REPORT_MAX: usize = 1_000;
 /// What an item of a stream adds to quotas besides its value and its step's name.
 pub const CHUNK_OVERHEAD_BYTES: u64 = 64;
-/// The most chunks and gaps in a stream.
+/// The most chunks and gaps of one run.
 pub const STREAM_CHUNKS_MAX: u32 = 100_000;
-/// The largest size of a stream's values and step names.
+/// The largest size of one run's values and step names.
 pub const STREAM_BYTES_MAX: u64 = 8 << 20;
+/// The size at which a stream takes no chunk of any further run. It bounds the copy for a dead letter.
+pub const STREAM_TOTAL_BYTES_MAX: u64 = 32 << 20;
 /// The most sources that a stream keeps. A handler has one for each step, and one between any two.
 pub const STREAM_SOURCES_MAX: usize = 4 * JOURNAL_STEPS_MAX as usize;
 /// The size at which a page of a stream ends, and so the most that an append rewrites.
 pub const STREAM_PAGE_BYTES: u64 = 2 << 10;
 /// The size of events at which a poll ends.
 pub const FOLLOWED_BYTES: u64 = 1 << 20;
-/// The most replacements through which a viewer follows a job.
+/// The number of replacements after which a poll stores a shortcut, and leaves the rest to the next.
 pub const SUCCESSORS_MAX: usize = 100;
 /// The most jobs that are counted ahead of a ready one.
 pub const AHEAD_MAX: usize = 1_000;

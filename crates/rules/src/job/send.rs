@@ -116,6 +116,7 @@ impl Transaction<'_> {
         check_text("event", Some(event), NAME_BYTES_MAX)?;
         let queues: Vec<_> =
             self.core.jobs.queues.values().filter(|queue| queue.events.contains(event)).collect();
+        self.core.check_reach(queues.iter().map(|queue| queue.queue))?;
         queues.iter().try_for_each(|queue| self.core.check_new_job(queue, job))?;
         check_copies("data", job.data.as_deref(), queues.len())?;
         self.charge_copies(job.data.as_deref(), queues.len());
@@ -267,9 +268,10 @@ impl Transaction<'_> {
     }
 
     /// Cancels a rejected job whose sender cannot receive an error, with the reason as its output.
-    pub(super) fn mark_refused(&mut self, job: &mut Job, refusal: Refusal) {
+    pub(super) fn mark_refused(&mut self, job: &mut Job, refusal: Refusal) -> Step<()> {
+        job.edit().gave_way_to = self.replacement_for(job, refusal)?.map(Box::new);
         self.set_output(job, Some(&refusal.output()));
-        job.edit().gave_way = true;
         self.finish_as(job, DeliveryState::Cancelled, Some(DeadReason::Refused));
+        Ok(())
     }
 }

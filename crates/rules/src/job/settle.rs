@@ -13,12 +13,14 @@ use std::time::Duration;
 
 use self::end::End;
 use super::request::check::{check_bytes, check_copies, check_count, check_target};
-use super::transaction::{Job, Transaction};
+use super::transaction::{Job, Tally, Transaction};
 use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
 use crate::job::limits::{FACTOR_DELAY_MAX, OUTPUT_BYTES_MAX, SPAN_MAX};
 use crate::job::worker::AbortReason;
-use crate::job::{JobAction, JobId, JobOutcome, JobQueueRow, JobState, JobTarget, Refusal, SettleJobs, Span};
+use crate::job::{
+    JobAction, JobId, JobIdentity, JobOutcome, JobQueueRow, JobState, JobTarget, Refusal, SettleJobs, Span,
+};
 use crate::limits::RETENTION_MIN;
 use crate::outcome::Rejection;
 use crate::planted;
@@ -201,7 +203,10 @@ impl Transaction<'_> {
             }
             JobAction::Cancel | JobAction::Stop => self.end(job, End::Cancelled(None)),
             JobAction::Complete | JobAction::CompleteQueued => self.end(job, End::Completed(output)),
-            JobAction::Delete => self.end(job, End::Deleted),
+            JobAction::Delete => {
+                self.tally(job.queue.queue, Tally::Deleted(job.delivery.message_id()));
+                self.end(job, End::Deleted)
+            }
             JobAction::Fail => self.fail(job, output),
             JobAction::FailTerminal => self.end(job, End::Failed(output)),
             JobAction::Release => self.release(job).map(|()| true),
@@ -287,11 +292,18 @@ impl Transaction<'_> {
     }
 
     /// Cancels a job whose work a newer one does.
-    pub(super) fn supersede(&mut self, job: &Job, existing: JobId) -> Step<()> {
+    fn supersede(&mut self, job: &Job, existing: JobId) -> Step<()> {
+        let newer = self.identify(&job.queue, existing)?;
+        self.supersede_by(job, newer)
+    }
+
+    /// As [`Self::supersede`], for a newer job that may not be stored yet.
+    pub(super) fn supersede_by(&mut self, job: &Job, newer: JobIdentity) -> Step<()> {
+        let existing = newer.id;
         let message = format!("superseded by job {existing}, which has the same key");
         let reason =
             serde_json::json!({ "message": message, "reason": "superseded", "existing_id": existing });
-        self.end(job, End::Replaced(existing, &reason.to_string())).map(drop)
+        self.end(job, End::Replaced(newer, &reason.to_string())).map(drop)
     }
 
     /// Resumes a cancelled job or retries a failed one.

@@ -66,7 +66,7 @@ impl NewReport {
 
 impl Job {
     /// Returns a digest that tells it from other jobs with its ID.
-    pub(super) fn identity(&self) -> u64 {
+    pub(super) fn identity_digest(&self) -> u64 {
         mix(mix(self.delivery.entered.0) ^ self.delivery.sent_at.as_millis().cast_unsigned())
     }
 
@@ -85,29 +85,36 @@ struct Appender {
 }
 
 impl Appender {
-    fn add(&mut self, chunk: &NewChunk) {
-        if self.stream.is_full || chunk.data.is_some() && self.has_kept(&chunk.origin) {
-            return;
+    /// Returns `false` if there is no room for the chunk.
+    fn add(&mut self, chunk: &NewChunk) -> bool {
+        if self.has_kept(&chunk.origin) {
+            return true;
         }
         let step = chunk.origin.step_name();
         let bytes = chunk.data.as_deref().into_iter().chain(step).map(|text| text.len() as u64).sum();
         if !self.stream.has_room_for(bytes) || self.sources.len() > STREAM_SOURCES_MAX {
-            self.stream.is_full = true;
-            self.items.push(StreamItem::Gap(GapReason::Limit));
-        } else if let Some(data) = chunk.data.clone() {
-            let source = self.source_of(&chunk.origin);
-            self.stream.chunks += 1;
-            self.stream.chunk_bytes += bytes;
-            self.items.push(StreamItem::Chunk {
-                run: self.stream.run,
-                source,
-                step: step.map(Box::from),
-                data,
-            });
-        } else {
-            self.stream.gaps += 1;
-            self.items.push(StreamItem::Gap(GapReason::Dropped));
+            return false;
         }
+        let source = self.source_of(&chunk.origin);
+        self.stream.chunks += u32::from(chunk.data.is_some());
+        self.stream.run_items += 1;
+        self.stream.run_bytes += bytes;
+        self.push(match chunk.data.clone() {
+            Some(data) => StreamItem::Chunk { run: self.stream.run, source, step: step.map(Box::from), data },
+            None => StreamItem::Gap { source, reason: GapReason::Dropped },
+        });
+        true
+    }
+
+    fn overflow(&mut self, last_order: u32) {
+        let source = self.source_of(&ChunkOrigin::Overflow(last_order));
+        self.stream.is_full = true;
+        self.push(StreamItem::Gap { source, reason: GapReason::Limit });
+    }
+
+    fn push(&mut self, item: StreamItem) {
+        self.stream.bytes += item.size_bytes();
+        self.items.push(item);
     }
 }
 
@@ -124,14 +131,17 @@ impl Transaction<'_> {
             appender.stream.superseded_orders = sources::superseded_orders(&self.steps_of(job)?);
         }
         appender.stream.last_report = (new.generation, new.number.unwrap_or_default());
-        new.chunks.iter().for_each(|chunk| appender.add(chunk));
+        if !new.chunks.iter().all(|chunk| appender.add(chunk)) {
+            let last_order = self.steps_of(job)?.iter().filter_map(|step| step.row.order).max();
+            appender.overflow(last_order.unwrap_or(0));
+        }
         self.write_stream(job, appender)
     }
 
     fn open_stream(&mut self, job: &Job) -> Step<Appender> {
         let stream = job.row.stream.as_deref().cloned().unwrap_or_else(|| Stream {
             run: job.delivery.delivery_count.max(1),
-            end: Offset { digest: job.identity(), ..Offset::default() },
+            end: Offset { digest: job.identity_digest(), ..Offset::default() },
             ..Stream::default()
         });
         let sources = match self.get_large(&Place::own(job).sources(), stream.source_bytes)? {
@@ -160,7 +170,6 @@ impl Transaction<'_> {
         let last = if stream.end.item > 0 { self.stream_page(job, stream.end.page)? } else { None };
         let mut page = last.map_or_else(|| StreamPage::after(stream.end), Arc::unwrap_or_clone);
         for item in items {
-            stream.bytes += item.size_bytes();
             stream.end = stream.end.after(&item);
             page.items.push(item);
             if page.size_bytes() >= STREAM_PAGE_BYTES {

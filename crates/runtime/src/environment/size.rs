@@ -23,6 +23,7 @@ pub(crate) fn command_bytes(command: &Command) -> usize {
         Command::MoveMessages(moves) => moves.messages.len() * MOVED_BYTES,
         Command::Revive(revive) => revive.messages.len() * MOVED_BYTES,
         Command::Once(once) => command_bytes(&once.command),
+        Command::Within(_, command) => command_bytes(command),
         Command::Send(send) => sent(send),
         Command::Settle(settle) => {
             settle.sends.iter().map(sent).chain(settle.settlements.iter().map(error)).sum()
@@ -57,6 +58,9 @@ fn job_command_bytes(command: &JobCommand) -> usize {
             declare.queues.iter().map(|queue| (1 + queue.tasks.len()) * JOB_BYTES).sum()
         }
         JobCommand::Flow(jobs) => jobs.iter().map(|flow| job(&flow.job)).sum(),
+        JobCommand::Follow(jobs, _) => {
+            jobs.iter().map(|job| size_of_val(job) + job.queue.len() + text(&job.after)).sum()
+        }
         JobCommand::Publish(_, new) => job(new),
         JobCommand::Report(_, new) => report(new),
         JobCommand::Send(_, jobs) | JobCommand::SendAfter(_, jobs, _) => jobs.iter().map(job).sum(),
@@ -68,5 +72,18 @@ fn job_command_bytes(command: &JobCommand) -> usize {
         }
         JobCommand::Update(_, update) => update.data.as_ref().map_or(0, text),
         _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millpond_rules::job::{FollowedJob, Span};
+
+    use super::*;
+
+    #[test]
+    fn a_poll_counts_its_jobs_and_their_cursors() {
+        let job = FollowedJob { after: Some("0".repeat(60).into()), ..FollowedJob::default() };
+        assert!(job_command_bytes(&JobCommand::Follow(vec![job; 10], Span::ZERO)) > 600);
     }
 }

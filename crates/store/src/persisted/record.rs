@@ -10,8 +10,8 @@ use millpond_rules::id::{QueueNumber, Sequence, Uid};
 use millpond_rules::job::statistics::Sample;
 use millpond_rules::job::worker::FetchRow;
 use millpond_rules::job::{
-    CallRow, ChildRow, ChunkSource, GroupCounts, JobBatchRow, JobEntry, JobId, JobKey, JobQueueRow, JobRange,
-    JobRef, JobReport, JobValue, ScheduleRow, Span, StepRow, StreamPage,
+    CallRow, ChildRow, ChunkSource, GroupCounts, JobBatchRow, JobEntry, JobId, JobIdentity, JobKey,
+    JobQueueRow, JobRange, JobRef, JobReport, JobValue, ScheduleRow, Span, StepRow, StreamPage,
 };
 use millpond_rules::record::{FanOutRow, Record, RecordKey, SubscriptionRow};
 use millpond_rules::time::Timestamp;
@@ -140,6 +140,7 @@ enum StoredValue<'a> {
     Child(Cow<'a, ChildRow>),
     Count(u64),
     Edge(QueueNumber, JobId),
+    Forward(JobIdentity),
     Group(GroupCounts),
     History(Cow<'a, [Attempt]>),
     Page(Cow<'a, StreamPage>),
@@ -159,6 +160,7 @@ impl<'a> StoredValue<'a> {
             JobValue::Child(row) => Self::Child(Cow::Borrowed(row)),
             JobValue::Count(count) => Self::Count(*count),
             JobValue::Edge(queue, id) => Self::Edge(*queue, *id),
+            JobValue::Forward(job) => Self::Forward(*job),
             JobValue::Group(counts) => Self::Group(*counts),
             JobValue::History(attempts) => Self::History(Cow::Borrowed(attempts)),
             JobValue::Page(page) => Self::Page(Cow::Borrowed(page)),
@@ -180,6 +182,7 @@ impl From<StoredValue<'_>> for JobValue {
             StoredValue::Child(row) => Self::Child(Arc::new(row.into_owned())),
             StoredValue::Count(count) => Self::Count(count),
             StoredValue::Edge(queue, id) => Self::Edge(queue, id),
+            StoredValue::Forward(job) => Self::Forward(job),
             StoredValue::Group(counts) => Self::Group(counts),
             StoredValue::History(attempts) => Self::History(attempts.into()),
             StoredValue::Page(page) => Self::Page(Arc::new(page.into_owned())),

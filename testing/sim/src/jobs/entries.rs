@@ -233,12 +233,22 @@ pub(super) fn check(stored: &Stored) -> Verdict {
             let is_owed = stored.dump.records.contains(&Record::DeletedQueue(queue));
             demand!(is_owed, "{key:?} belongs to a deleted queue and will never be removed");
         } else if let JobValue::Edge(other, id) = value {
-            if kind != "batch" && kind != "merged" {
+            if kind != "batch" {
                 check_edge(stored, &ids, key, queue, (*other, *id))?;
             }
-        } else if !matches!(value, JobValue::Page(_) | JobValue::Sample(_) | JobValue::Sources(_))
-            && !["called", "journal", "skipped", "source_journal", "step_index", "task", "unscheduled"]
-                .contains(&kind)
+        } else if !matches!(
+            value,
+            JobValue::Forward(_) | JobValue::Page(_) | JobValue::Sample(_) | JobValue::Sources(_)
+        ) && ![
+            "called",
+            "journal",
+            "skipped",
+            "source_journal",
+            "step_index",
+            "task",
+            "unscheduled",
+        ]
+        .contains(&kind)
             && !rates::KINDS.contains(&kind)
         {
             let value = if kind == "active" { &JobValue::Group(group_counts(value)) } else { value };

@@ -87,6 +87,7 @@ impl Simulation for World {
         let after = Stored::read(self.driver.dump()?)?;
         entries::check(&after)?;
         model::check_entries(&after)?;
+        polls::check_replacements(&before, &after)?;
         self.update_model(&before, &after)?;
         self.stored = after;
         self.redirect_viewers(&before);

@@ -53,7 +53,7 @@ impl Transaction<'_> {
             job.edit().id = id;
         }
         self.edit_batch(id)?.into_iter().for_each(|row| row.cancelled = true);
-        self.mark_refused(&mut job, refusal);
+        self.mark_refused(&mut job, refusal)?;
         self.admit(&job, &payload).map(drop)
     }
 
@@ -78,7 +78,7 @@ impl Transaction<'_> {
             && refusal.reason != RefusalReason::DuplicateId
         {
             job.edit().batch = None;
-            self.mark_refused(&mut job, refusal);
+            self.mark_refused(&mut job, refusal)?;
             self.admit(&job, &payload)?;
         }
         self.account_for(id, &job, offered, earlier?.is_some())

@@ -28,6 +28,10 @@ impl Job {
         self.row.stream.as_ref().map(|stream| stream.end).unwrap_or_default()
     }
 
+    fn shows_progress(&self) -> bool {
+        self.row.report_bytes > 0 && self.row.progress_digest != Some(0)
+    }
+
     fn deferred_until(&self) -> Option<Timestamp> {
         (self.delivery.state == DeliveryState::Delayed && !self.is_blocked()).then_some(self.row.start_at)
     }
@@ -37,7 +41,7 @@ impl Job {
         let time =
             if self.state() > JobState::Active { Some(self.delivery.due_at) } else { self.deferred_until() };
         snapshot_digest(&[
-            digest(self.identity(), self.state().word()),
+            digest(self.identity_digest(), self.state().word()),
             self.delivery.delivery_count.into(),
             time.unwrap_or_default().as_millis().cast_unsigned(),
             self.row.suspension(&self.delivery).map_or(0, |wait| digest(0, &wait.name)),
@@ -46,6 +50,16 @@ impl Job {
 }
 
 impl Transaction<'_> {
+    /// Hides the progress of a job that starts over from its viewers. The job keeps it, for its handler to read.
+    pub(in crate::job) fn withdraw_progress(&mut self, job: Job) -> Step<Job> {
+        if !job.shows_progress() || job.row.has_progress() {
+            return Ok(job);
+        }
+        let mut next = job.clone();
+        next.edit().progress_digest = Some(0);
+        self.replace(&job, &next).map(|()| next)
+    }
+
     /// Wakes a job's viewers, unless they would not see the change.
     pub(in crate::job) fn notify_viewers(&mut self, old: &Job, new: Option<&Job>) {
         let shown = |job: &Job| {
@@ -64,12 +78,13 @@ impl Transaction<'_> {
 pub(super) struct Viewer {
     job: Job,
     cursor: FollowCursor,
+    omits_contents: bool,
     events: Vec<(FollowCursor, JobEvent)>,
 }
 
 impl Viewer {
-    pub(super) fn new(job: Job, cursor: FollowCursor) -> Self {
-        Self { job, cursor, events: Vec::new() }
+    pub(super) fn new(job: Job, cursor: FollowCursor, omits_contents: bool) -> Self {
+        Self { job, cursor, omits_contents, events: Vec::new() }
     }
 
     pub(super) fn job(&self) -> &Job {
@@ -77,7 +92,7 @@ impl Viewer {
     }
 
     pub(super) fn is_behind(&self) -> bool {
-        self.cursor.offset != self.job.stream_end()
+        !self.omits_contents && self.cursor.offset != self.job.stream_end()
     }
 
     fn is_done(&self) -> bool {
@@ -100,8 +115,10 @@ impl Viewer {
                 JobState::Created | JobState::Retry => {}
                 _ => self.cursor.state = 0,
             }
-            let progress = self.add_progress(transaction);
-            self.add_items(transaction, share).and(progress)?;
+            if !self.omits_contents {
+                let progress = self.add_progress(transaction);
+                self.add_items(transaction, share).and(progress)?;
+            }
             if self.job.state().is_queued() || !self.is_behind() {
                 self.add_end(transaction, lines)?;
             }
@@ -130,7 +147,11 @@ impl Viewer {
     }
 
     fn add_progress(&mut self, transaction: &mut Transaction<'_>) -> Step<()> {
-        if self.job.row.progress_digest.is_none_or(|stored| stored != 0 && stored != self.cursor.progress)
+        if !self.job.shows_progress() {
+            if std::mem::take(&mut self.cursor.progress) != 0 {
+                self.add(JobEvent::Progress("null".into()));
+            }
+        } else if self.job.row.progress_digest != Some(self.cursor.progress)
             && let Some(report) = transaction.report_of(&self.job)?
             && report.progress_digest() != self.cursor.progress
             && let Some(progress) = &report.progress

@@ -11,6 +11,7 @@ impl Transaction<'_> {
     /// Copies a failed job's journal to its dead letter, which can outlive it.
     pub(in crate::job) fn keep_journal(&mut self, failed: &Job, letter: &mut Job) -> Step<()> {
         letter.edit().sent_as.clone_from(&failed.row.sent_as);
+        letter.edit().sent_order = failed.first_order();
         let Some(journal) = &failed.row.journal else { return Ok(()) };
         let kept = self.copy_journal(journal, &Place::own(failed), &Place::source(letter))?;
         if let Some(source) = &mut letter.edit().source {
@@ -22,6 +23,7 @@ impl Transaction<'_> {
     /// Gives the heir of a redriven job the journal that a dead letter has kept, or that of any other job.
     pub(in crate::job) fn inherit_journal(&mut self, job: &Job, heir: &mut Job) -> Step<()> {
         heir.edit().sent_as = Some(Box::new(self.sent_as(job)));
+        heir.edit().sent_order = job.first_order();
         let is_dead_letter = job.dead_letter_source().is_some();
         let (journal, place) = if is_dead_letter {
             (job.row.source_journal(), Place::source(job))

@@ -78,6 +78,7 @@ impl Transaction<'_> {
         check_text("idempotency_key", new.idempotency_key.as_deref(), NAME_BYTES_MAX)?;
         check_bytes("data", new.data.as_deref(), OUTPUT_BYTES_MAX)?;
         let job = self.job_or_heir(name, new.id)?;
+        self.core.check_reach(job.iter().map(|job| job.queue.queue))?;
         job.map_or(Ok(Signalled::Missing), |job| self.add_signal(job, new)).map(JobOutcome::Signalled)
     }
 
@@ -132,7 +133,7 @@ impl Transaction<'_> {
     }
 
     /// Returns a job, or the one that continues it after its redrives.
-    pub(in crate::job) fn job_or_heir(&mut self, name: &str, id: JobId) -> Step<Option<Job>> {
+    fn job_or_heir(&mut self, name: &str, id: JobId) -> Step<Option<Job>> {
         let Ok(queue) = self.core.job_queue(name) else { return Ok(None) };
         match self.load_id(queue, id)? {
             Some(job) => self.last_heir(job).map(Some),
@@ -141,7 +142,7 @@ impl Transaction<'_> {
     }
 
     /// Follows a job through its redrives. Each heir is newer than the last, which rules out a cycle of reused IDs.
-    pub(super) fn last_heir(&mut self, mut job: Job) -> Step<Job> {
+    pub(in crate::job) fn last_heir(&mut self, mut job: Job) -> Step<Job> {
         while let Some(successor) = job.row.redriven_as()
             && let Ok(queue) = self.core.job_queue(&successor.queue)
             && let Some(heir) = self.load_id(queue, successor.id)?
@@ -157,7 +158,7 @@ impl Transaction<'_> {
         Ok(heir.filter(|heir| heir.delivery.entered > job.delivery.entered).unwrap_or(job))
     }
 
-    pub(super) fn heir_of(&mut self, first: &SentAs) -> Step<Option<Job>> {
+    pub(in crate::job) fn heir_of(&mut self, first: &SentAs) -> Step<Option<Job>> {
         let Some(heir) = self.last_ref(&first.heirs(QueueNumber::NONE))? else { return Ok(None) };
         let heir = self.delivery(heir.delivery)?.and_then(|row| self.job_of(row));
         Ok(heir.filter(|heir| !self.has_expired(heir) && !planted!(HeirNotFound)))

@@ -23,7 +23,8 @@
 //! | `blocked`, `redriven` | none | count | the queue's blocked jobs; its failed jobs that a redrive has replaced |
 //! | `dedup` | key, end of the window, order | reference | jobs that hold or held a deduplication key |
 //! | `debounce`, `debounced` | key, order | reference | debounced jobs that are unfinished; that have completed or failed |
-//! | `merged` | hour, ID | edge | recent debounced sends whose payload another job took |
+//! | `merged` | hour, ID | forward | recent debounced sends whose payload another job took |
+//! | `replaced` | hour, ID, and an order or none | forward | recently deleted jobs whose work another does |
 //! | `report` | order | report | jobs with progress or a log |
 //! | `journal`, `source_journal` | order, and `input`, or `step`, `result` or `replay` and a number | step, or text | jobs with steps or signals, and their dead letters |
 //! | `stream`, `source_stream` | order, and `sources`, or `page` and a number | sources, or page | jobs that have emitted, and their dead letters |
@@ -53,7 +54,8 @@ use crate::id::{QueueNumber, Sequence};
 use crate::job::statistics::Sample;
 use crate::job::transaction::range_cache::RangeKey;
 use crate::job::{
-    CallRow, ChildRow, ChunkSource, GroupCounts, JobBatchRow, JobId, JobReport, Relation, StepRow, StreamPage,
+    CallRow, ChildRow, ChunkSource, GroupCounts, JobBatchRow, JobId, JobIdentity, JobReport, Relation,
+    StepRow, StreamPage,
 };
 use crate::time::Timestamp;
 
@@ -246,8 +248,10 @@ pub enum JobValue {
     Child(Arc<ChildRow>),
     /// A count above zero.
     Count(u64),
-    /// The other job of a dependency or a merged send, or with [`QueueNumber::NONE`] a batch.
+    /// The other job of a dependency, or with [`QueueNumber::NONE`] a batch.
     Edge(QueueNumber, JobId),
+    /// The job that does the work of a merged send or a deleted job.
+    Forward(JobIdentity),
     /// A group's jobs.
     Group(GroupCounts),
     /// A delivery's unsuccessful attempts, oldest first.
@@ -300,7 +304,7 @@ impl JobValue {
             Self::Batch(row) => size_of::<JobBatchRow>() + 768 + 24 * row.pending.len(),
             Self::Call(call) => call.held_bytes(),
             Self::Child(child) => child.held_bytes(),
-            Self::Count(_) | Self::Edge(..) | Self::Group(_) | Self::Ref(_) => 0,
+            Self::Count(_) | Self::Edge(..) | Self::Forward(_) | Self::Group(_) | Self::Ref(_) => 0,
             Self::History(attempts) => {
                 let text = |own: &Attempt| {
                     own.queue.len()

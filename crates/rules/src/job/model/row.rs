@@ -10,8 +10,8 @@ use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::job::declaration::{Declaration, Pass, SettingSet};
 use crate::job::model::settings::SparseSettings;
 use crate::job::{
-    BatchPlace, Caller, Dedup, FlowPlace, JobGroup, JobId, JobSettings, Journal, Policy, RateLimit,
-    Resumption, SentAs, Span, Stream,
+    BatchPlace, Caller, Dedup, FlowPlace, JobGroup, JobId, JobIdentity, JobSettings, Journal, Policy,
+    RateLimit, Resumption, SentAs, Span, Stream,
 };
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
@@ -223,12 +223,16 @@ pub struct JobRow {
     /// Its stream, whose pages are separate rows.
     #[serde(skip_serializing_if = "is_default")]
     pub stream: Option<Box<Stream>>,
-    /// The digest of its progress, which spares viewers a read; 0 if it has only a log. Version 0.4 did not record this.
+    /// The digest of its progress, which spares viewers a read; 0 if it has only a log, or has started over since.
+    /// Version 0.4 did not record this.
     #[serde(skip_serializing_if = "is_default")]
     pub progress_digest: Option<u32>,
-    /// Whether its last end was in favour of the job that its output names. A worker can write such an output too.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub gave_way: bool,
+    /// The job of its queue in whose favour it last ended, or a later one in that chain.
+    #[serde(skip_serializing_if = "is_default")]
+    pub gave_way_to: Option<Box<JobIdentity>>,
+    /// In a dead letter or a redriven job, the creation order of the first job. Version 0.4 did not record this.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sent_order: Option<Sequence>,
 }
 
 impl JobRow {

@@ -2,7 +2,6 @@
 //!
 //! Invariant: a job starts after the last send, with its payload, and no older payload runs after it.
 
-mod merged;
 mod order;
 
 use std::ops::Bound::Included;
@@ -10,6 +9,7 @@ use std::sync::Arc;
 
 use crate::apply::Step;
 use crate::id::{LeaseGeneration, Sequence};
+use crate::job::follow::forwards::Forward;
 use crate::job::limits::SPAN_MAX;
 use crate::job::request::check::check_span;
 use crate::job::transaction::{Job, Transaction};
@@ -77,9 +77,9 @@ impl Transaction<'_> {
         let queued = JobKey::named(queue.queue, "queued", key);
         let newest = self.last_ref(&queued);
         if let Some(id) = new.id.filter(|_| !planted!(DebouncedRepeatApplied))
-            && let Some(existing) = self.merged_into(queue.queue, id)?
+            && let Some(merged) = self.forwarded(queue.queue, Forward::Merged(id))?
         {
-            return Ok(Some(Refusal { reason: RefusalReason::Debounced, existing }));
+            return Ok(Some(Refusal { reason: RefusalReason::Debounced, existing: merged.id }));
         }
         let Some(newest) = newest? else { return Ok(None) };
         let Some(job) = self
@@ -102,7 +102,7 @@ impl Transaction<'_> {
         self.replace(&job, &plain)?;
         self.update_one(&plain, &update)?;
         if let Some(id) = new.id {
-            self.remember_merge(queue.queue, id, job.row.id)?;
+            self.forward(queue.queue, Forward::Merged(id), job.identity())?;
         }
         Ok(Some(Refusal { reason: RefusalReason::Debounced, existing: job.row.id }))
     }

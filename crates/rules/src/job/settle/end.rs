@@ -22,7 +22,7 @@ use std::sync::Arc;
 use crate::apply::Step;
 use crate::job::limits::RESULT_KEPT_FOR;
 use crate::job::transaction::{Job, Tally, Transaction};
-use crate::job::{FailureReason, JobId, JobState, JobValue, Span};
+use crate::job::{FailureReason, JobIdentity, JobState, JobValue, Span};
 use crate::queue::{DeadLetter, DeadReason, DeliveryState};
 use crate::time::Timestamp;
 
@@ -42,7 +42,7 @@ pub(crate) enum End<'a> {
     /// It is deleted because a redrive has stored its heir.
     Redriven,
     /// It is cancelled, with this reason, because this job of its queue does its work.
-    Replaced(JobId, &'a str),
+    Replaced(JobIdentity, &'a str),
 }
 
 impl<'a> End<'a> {
@@ -126,8 +126,9 @@ impl Transaction<'_> {
             // If it is queued again, it has to run in order to reopen them.
             next.forget_suspension(self.now);
         }
-        if job.row.gave_way != matches!(end, End::Replaced(..)) {
-            next.edit().gave_way = !job.row.gave_way;
+        let replacement = if let End::Replaced(other, _) = end { Some(Box::new(other)) } else { None };
+        if job.row.gave_way_to != replacement {
+            next.edit().gave_way_to = replacement;
         }
         self.finish_as(&mut next, state, reason);
         if self.save(Some(job), Some(&next))?.is_some() {
@@ -160,6 +161,7 @@ impl Transaction<'_> {
         }
         self.erase_journals(job)?;
         self.erase_streams(job);
+        self.forward_viewers(job)?;
         self.erase_step_index(job)?;
         if job.state() <= JobState::Active {
             self.announce(job, Some(JobState::Cancelled));

@@ -79,7 +79,7 @@ impl Transaction<'_> {
 
     fn admit_copy(&mut self, mut copy: Job, payload: &Payload) -> Step<()> {
         if let Some(refusal) = self.admit(&copy, payload)? {
-            self.mark_refused(&mut copy, refusal);
+            self.mark_refused(&mut copy, refusal)?;
             self.admit(&copy, payload)?;
         }
         Ok(())

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::LeaseGeneration;
 use crate::job::JobRow;
-use crate::job::limits::{CHUNK_OVERHEAD_BYTES, STREAM_BYTES_MAX, STREAM_CHUNKS_MAX};
+use crate::job::limits::{CHUNK_OVERHEAD_BYTES, STREAM_BYTES_MAX, STREAM_CHUNKS_MAX, STREAM_TOTAL_BYTES_MAX};
 use crate::job::model::row::is_default;
 use crate::stamp::mix;
 
@@ -18,13 +18,13 @@ pub struct Stream {
     pub run: u32,
     /// The size with which it counts towards quotas.
     pub bytes: u64,
-    /// Whether it has reached a limit, after which it takes no chunk.
+    /// Whether it has reached a limit, after which it takes no chunk of this run.
     #[serde(skip_serializing_if = "is_default")]
     pub is_full: bool,
-    #[serde(skip_serializing_if = "is_default")]
-    pub(super) gaps: u32,
-    /// The size of its chunks' values and step names.
-    pub(super) chunk_bytes: u64,
+    /// The number of the latest run's chunks and gaps.
+    pub(super) run_items: u32,
+    /// The size of their values and step names.
+    pub(super) run_bytes: u64,
     pub(super) last_source: u32,
     /// The orders of the outcomes that were superseded when the latest run began.
     #[serde(skip_serializing_if = "is_default")]
@@ -52,7 +52,21 @@ impl Stream {
     }
 
     pub(super) fn has_room_for(&self, bytes: u64) -> bool {
-        self.chunks + self.gaps < STREAM_CHUNKS_MAX && self.chunk_bytes + bytes <= STREAM_BYTES_MAX
+        self.run_items < STREAM_CHUNKS_MAX
+            && self.run_bytes + bytes <= STREAM_BYTES_MAX
+            && !self.is_exhausted()
+    }
+
+    /// Returns whether no further run has room.
+    pub(in crate::job) fn is_exhausted(&self) -> bool {
+        self.bytes >= STREAM_TOTAL_BYTES_MAX
+    }
+
+    pub(super) fn begin_run(&mut self) {
+        self.run = self.run.saturating_add(1);
+        self.run_items = 0;
+        self.run_bytes = 0;
+        self.is_full &= self.is_exhausted();
     }
 }
 
@@ -75,7 +89,7 @@ impl Offset {
             StreamItem::Discard { sources, .. } => {
                 sources.iter().fold(self.digest, |sum, source| mix(sum ^ u64::from(*source)))
             }
-            StreamItem::Gap(_) => mix(self.digest),
+            StreamItem::Gap { source, .. } => mix(mix(self.digest) ^ u64::from(*source)),
         };
         Self { page: self.page, item: self.item + 1, digest }
     }
@@ -144,7 +158,12 @@ pub enum StreamItem {
         sources: Vec<u32>,
     },
     /// Stands for chunks that were not stored.
-    Gap(GapReason),
+    Gap {
+        /// The number of their [`ChunkSource`].
+        source: u32,
+        /// Why they were not.
+        reason: GapReason,
+    },
 }
 
 impl StreamItem {
@@ -152,7 +171,7 @@ impl StreamItem {
         let held = match self {
             Self::Chunk { step, data, .. } => data.len() + step.as_deref().map_or(0, str::len),
             Self::Discard { sources, .. } => size_of_val(&sources[..]),
-            Self::Gap(_) => 0,
+            Self::Gap { .. } => 0,
         };
         CHUNK_OVERHEAD_BYTES + held as u64
     }
@@ -174,6 +193,8 @@ pub enum GapReason {
 pub enum ChunkOrigin {
     /// The code outside steps, after the outcome with this order, or with 0 before any.
     After(u32),
+    /// All that a run emits once its stream is full, which was after the outcome with this order.
+    Overflow(u32),
     /// One try of a step.
     Step {
         /// The step's name.

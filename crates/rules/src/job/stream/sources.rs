@@ -73,7 +73,7 @@ impl Appender {
 
     fn discard_tries(&mut self, step: (&str, u32), before: u32) {
         self.discard(|origin| match origin {
-            ChunkOrigin::After(_) => false,
+            ChunkOrigin::After(_) | ChunkOrigin::Overflow(_) => false,
             ChunkOrigin::Step { name, occurrence, tries } => {
                 (&**name, *occurrence) == step && *tries < before && !planted!(EarlierTryKept)
             }
@@ -86,7 +86,7 @@ impl Appender {
         if !sources.is_empty() {
             Arc::make_mut(&mut self.sources).retain(|source| !is_outdated(&source.origin));
             self.has_changed_sources = true;
-            self.items.push(StreamItem::Discard { run: self.stream.run, sources });
+            self.push(StreamItem::Discard { run: self.stream.run, sources });
         }
     }
 }
@@ -94,6 +94,7 @@ impl Appender {
 impl Transaction<'_> {
     /// Discards the chunks that a job which has just been leased will emit again. Returns the job as it is saved.
     pub(in crate::job) fn begin_run(&mut self, job: Job) -> Step<Job> {
+        let job = self.withdraw_progress(job)?;
         if job.row.stream.is_none() {
             return Ok(job);
         }
@@ -105,15 +106,17 @@ impl Transaction<'_> {
         let last_order = replayed.clone().filter_map(|row| row.order).max().unwrap_or(0);
         let runs = replayed.filter(|row| row.kind == StepKind::Run);
         let stored_tries: BTreeMap<_, _> =
-            runs.map(|row| ((&*row.name, row.occurrence), row.tries)).collect();
-        appender.stream.run = appender.stream.run.saturating_add(1);
+            runs.map(|row| ((&*row.name, row.occurrence), row.tries.max(1))).collect();
+        appender.stream.begin_run();
+        let is_full = appender.stream.is_full;
         appender.stream.note_superseded(superseded_orders(&steps));
         let first_outdated = appender.stream.retried_order.map_or(last_order, |order| order.min(last_order));
         appender.discard(|origin| match origin {
             _ if planted!(DiscardMissed) => false,
             ChunkOrigin::After(order) => *order >= first_outdated,
+            ChunkOrigin::Overflow(order) => *order >= last_order && !is_full,
             ChunkOrigin::Step { name, occurrence, tries } => {
-                stored_tries.get(&(&**name, *occurrence)).is_none_or(|stored| tries < stored)
+                stored_tries.get(&(&**name, *occurrence)) != Some(tries)
             }
         });
         let mut next = job.clone();

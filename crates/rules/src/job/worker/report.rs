@@ -9,7 +9,8 @@ use crate::apply::Step;
 use crate::evidence::truncated;
 use crate::id::LeaseGeneration;
 use crate::job::limits::{
-    LOG_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, PROGRESS_BYTES_MAX, STREAM_BYTES_MAX, STREAM_CHUNKS_MAX,
+    LOG_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, PROGRESS_BYTES_MAX, STREAM_BYTES_MAX,
+    STREAM_CHUNKS_MAX, STREAM_TOTAL_BYTES_MAX,
 };
 use crate::job::request::check::check_bytes;
 use crate::job::transaction::{Job, Transaction};
@@ -43,8 +44,12 @@ impl NewReport {
         !self.chunks.is_empty() && self.progress.is_none() && self.lines.is_empty() && self.dropped == 0
     }
 
-    fn of_full_stream() -> Self {
-        let limit = format!("{STREAM_CHUNKS_MAX} chunks or {} MiB", STREAM_BYTES_MAX >> 20);
+    fn of_full_stream(job: &Job) -> Self {
+        let limit = if job.row.stream.as_ref().is_some_and(|stream| stream.is_exhausted()) {
+            format!("{} MiB over all runs", STREAM_TOTAL_BYTES_MAX >> 20)
+        } else {
+            format!("{STREAM_CHUNKS_MAX} chunks or {} MiB", STREAM_BYTES_MAX >> 20)
+        };
         let line = format!("the job's stream has reached its limit of {limit}, so later chunks are dropped");
         Self { lines: vec![line.into()], ..Self::default() }
     }
@@ -121,7 +126,7 @@ impl Transaction<'_> {
         Ok(if is_full { JobOutcome::StreamFull(ids) } else { JobOutcome::Affected(ids, None) })
     }
 
-    /// Stores the report of a settlement. On a full disk it stores only a gap in the place of its chunks.
+    /// Stores the report of a settlement. On a full disk it stores only gaps in the place of its chunks.
     pub(in crate::job) fn store_last_report(
         &mut self,
         queue: &Arc<JobQueueRow>,
@@ -130,8 +135,15 @@ impl Transaction<'_> {
         if !self.core.space_exhausted {
             return self.store_report(queue, new).map(drop);
         }
-        let Some(first) = new.chunks.first() else { return Ok(()) };
-        let chunks = vec![NewChunk { data: None, origin: first.origin.clone() }];
+        if new.chunks.is_empty() {
+            return Ok(());
+        }
+        let mut chunks = Vec::new();
+        for gap in new.chunks.iter().map(|chunk| NewChunk { data: None, origin: chunk.origin.clone() }) {
+            if !chunks.contains(&gap) {
+                chunks.push(gap);
+            }
+        }
         let gap = NewReport { progress: None, lines: Vec::new(), dropped: 0, chunks, ..*new };
         self.store_report(queue, &gap).map(drop)
     }
@@ -157,7 +169,8 @@ impl Transaction<'_> {
             self.extend_report(&mut next, &mut report, new);
         }
         if next.has_full_stream() && !job.has_full_stream() && !self.core.space_exhausted {
-            self.extend_report(&mut next, &mut report, &NewReport::of_full_stream());
+            let notice = NewReport::of_full_stream(&next);
+            self.extend_report(&mut next, &mut report, &notice);
         }
         self.replace(&job, &next).map(|()| Some(next))
     }
@@ -168,7 +181,9 @@ impl Transaction<'_> {
         let attempt = job.delivery.delivery_count.max(report.lines.back().map_or(1, |line| line.attempt));
         Arc::make_mut(report).add(new, attempt, self.now);
         job.edit().report_bytes = report.size_bytes() as u32;
-        job.edit().progress_digest = Some(report.progress_digest());
+        if new.progress.is_some() || job.row.progress_digest.is_none() {
+            job.edit().progress_digest = Some(report.progress_digest());
+        }
         self.put(job.entry("report"), Some(JobValue::Report(Arc::clone(report))));
     }
 

@@ -8,6 +8,7 @@ use millpond_rules::job::{ChunkOrigin, FollowCursor, FollowedJob, JobEvent, JobN
 use super::job_input::job_id;
 use super::job_step::wait;
 use super::value::{time, variant};
+use crate::routes::hiding;
 
 /// The length at which a step's name is cut. A step with a longer one is refused, but its report must not be.
 const NAME_CHARS_MAX: usize = millpond_rules::job::limits::NAME_BYTES_MAX;
@@ -31,6 +32,7 @@ pub(crate) fn followed(job: &Parsed<'_>) -> FollowedJob {
         queue: job.get("queue").boxed().unwrap_or_default(),
         id: job_id(job.get("id")).unwrap_or_default(),
         after: job.get("after").boxed().filter(|after| !after.is_empty()),
+        omits_contents: hiding::applies(),
     }
 }
 
@@ -65,9 +67,11 @@ fn event(cursor: FollowCursor, event: JobEvent) -> response::JobEvent {
             sources: Some(sources.iter().map(u32::to_string).collect()),
             ..bare(JobEventType::Discard)
         },
-        JobEvent::Item(StreamItem::Gap(reason)) => {
-            response::JobEvent { reason: Some(variant(reason)), ..bare(JobEventType::Gap) }
-        }
+        JobEvent::Item(StreamItem::Gap { source, reason }) => response::JobEvent {
+            source: Some(source.to_string()),
+            reason: Some(variant(reason)),
+            ..bare(JobEventType::Gap)
+        },
         JobEvent::Position(position) => response::JobEvent {
             ahead: Some(position.ahead),
             capped: position.is_capped.then_some(true),

@@ -100,13 +100,89 @@ async fn a_deleted_successor_is_missing_even_if_its_id_is_reused() {
     jobs.end_run("fail", &first, json!({})).await;
     assert!(jobs.settle("delete", &successor).await);
     assert_eq!(viewer.poll(&jobs, "0s").await["error"]["code"], "job_not_found");
-    jobs.pass(1).await;
     jobs.send(json!({ "id": successor })).await;
     assert_eq!(viewer.poll(&jobs, "0s").await["error"]["code"], "job_not_found");
     for verb in ["resume", "cancel"] {
         assert!(jobs.settle(verb, &first["id"]).await);
     }
     assert_eq!(viewer.poll(&jobs, "0s").await["events"][0]["state"], "cancelled");
+}
+
+#[tokio::test]
+async fn a_merged_send_leads_to_its_own_heir_and_to_no_job_that_reuses_an_id() {
+    let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+    jobs.create("dead", json!({})).await;
+    let mut debounced = json!({ "singleton_key": "k", "debounce_delay": "0s", "dead_letter": "dead" });
+    let id = jobs.send(debounced.clone()).await;
+    debounced["id"] = json!("00000000-0000-4000-8000-000000000001");
+    jobs.try_send(debounced.clone()).await;
+    let is_found = async || Viewer::of(&debounced["id"]).poll(&jobs, "0s").await["error"].is_null();
+    let redrive = async || {
+        assert!(jobs.settle("fail", &id).await && jobs.settle("delete", &id).await);
+        assert_eq!(jobs.call_on("dead", "redrive", json!({})).await.ok()["redriven_count"], 1);
+    };
+    redrive().await;
+    assert!(is_found().await);
+    assert!(jobs.settle("delete", &jobs.next_job().await["id"]).await);
+    jobs.send(json!({ "id": id, "dead_letter": "dead" })).await;
+    assert!(!is_found().await);
+    redrive().await;
+    assert!(!is_found().await);
+}
+
+#[tokio::test]
+async fn a_viewer_follows_an_heir_that_is_superseded_and_deleted() {
+    let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+    jobs.create("dead", json!({})).await;
+    let debounced = json!({ "singleton_key": "k", "debounce_delay": "0s", "dead_letter": "dead" });
+    let id = jobs.send(debounced.clone()).await;
+    assert!(jobs.settle("fail", &id).await);
+    jobs.call_on("dead", "redrive", json!({})).await.ok();
+    let heir = jobs.get(&id).await["redriven_as"]["id"].take();
+    jobs.send(debounced).await;
+    jobs.emit(&jobs.next_job().await, 1, json!([{ "data": "last" }])).await;
+    for deleted in [&heir, &id] {
+        assert!(jobs.settle("delete", deleted).await);
+        assert_eq!(Viewer::of(&id).text(&jobs).await, json!(["last"]));
+    }
+}
+
+#[tokio::test]
+async fn a_viewer_follows_a_long_chain_whose_jobs_expire_or_are_deleted() {
+    let jobs = Jobs::with(json!({ "delete_after": "60s" })).await;
+    let debounced = json!({ "singleton_key": "k", "debounce_delay": "0s" });
+    let mut ids = vec![jobs.send(debounced.clone()).await];
+    for _ in 0..105 {
+        jobs.end_run("fail", &jobs.next_job().await, json!({})).await;
+        ids.push(jobs.send(debounced.clone()).await);
+    }
+    jobs.emit(&jobs.next_job().await, 1, json!([{ "data": "last" }])).await;
+    assert!(jobs.settle("delete", &ids[1]).await);
+    for (id, seconds) in ids.iter().zip([0, 0, 61]) {
+        jobs.pass(seconds).await;
+        let mut viewer = Viewer::of(id);
+        assert_eq!(pick(&viewer.poll(&jobs, "20s").await, "events done error"), json!([[], null, null]));
+        assert_eq!(viewer.text(&jobs).await, json!(["last"]));
+    }
+}
+
+#[tokio::test]
+async fn a_job_that_starts_over_keeps_its_progress_but_withdraws_it_from_viewers() {
+    let jobs = Jobs::with(json!({})).await;
+    let job = jobs.started_job().await;
+    let mut viewer = Viewer::of(&job["id"]);
+    jobs.end_run("fail", &job, json!({ "report": { "progress": 90 } })).await;
+    assert_eq!(viewer.poll(&jobs, "0s").await["events"][0]["progress"], 90);
+    let job = jobs.next_job().await;
+    jobs.call("report", fenced(&job, json!({ "logs": ["again"] }))).await.ok();
+    assert_eq!(viewer.poll(&jobs, "0s").await["events"][1].get("progress"), Some(&json!(null)));
+    assert_eq!(field(&Viewer::of(&job["id"]).poll(&jobs, "0s").await["events"], "type"), json!(["state"]));
+    assert_eq!(jobs.get(&job["id"]).await["progress"], 90);
+
+    jobs.store_step(&job, json!({ "name": "write", "order": 1 })).await;
+    jobs.end_run("fail", &job, json!({ "report": { "progress": 90 } })).await;
+    jobs.next_job().await;
+    assert_eq!(viewer.poll(&jobs, "0s").await["events"][1]["progress"], 90);
 }
 
 #[tokio::test]

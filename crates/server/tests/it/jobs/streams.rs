@@ -170,6 +170,45 @@ async fn a_full_stream_is_reported_once_and_crowds_no_other_job_out_of_a_poll() 
 }
 
 #[tokio::test]
+async fn each_run_has_room_until_the_total_is_reached() {
+    let jobs = Jobs::with(json!({})).await;
+    let mut job = jobs.started_job().await;
+    let mut viewer = Viewer::of(&job["id"]);
+    let large = json!({ "data": "x".repeat((64 << 10) - 2), "after": 1 });
+    // The gap of the second run stands for the chunks of a step that does not run again.
+    for (run, expected) in
+        [Some(json!(["again"])), Some(json!(["limit", "again"])), None, None].into_iter().enumerate()
+    {
+        assert_eq!(jobs.emit(&job, 2, json!(vec![&large; 129])).await["stream_full"], true);
+        if run == 1 {
+            jobs.store_step(&job, json!({ "name": "write", "order": 1 })).await;
+        }
+        jobs.end_run("release", &job, json!({})).await;
+        job = jobs.next_job().await;
+        let reply = jobs.emit(&job, 1, json!([{ "data": "again", "after": 1 }])).await;
+        assert_eq!(reply["stream_full"] == true, run == 3);
+        if let Some(expected) = expected {
+            assert_eq!(viewer.text(&jobs).await, expected);
+        }
+    }
+    assert!(jobs.get(&job["id"]).await["logs"][3].to_string().contains("32 MiB over all runs"));
+}
+
+#[tokio::test]
+async fn only_the_chunks_and_gaps_of_a_stored_try_stand() {
+    let jobs = Jobs::with(json!({})).await;
+    let job = jobs.started_job().await;
+    jobs.emit(&job, 1, json!([{ "dropped": 1, "step": { "name": "first" } }])).await;
+    for (name, order) in [("first", 1), ("second", 2)] {
+        jobs.store_step(&job, json!({ "name": name, "order": order })).await;
+    }
+    jobs.emit(&job, 2, json!([in_step("never stored", "second", 2), { "dropped": 1, "after": 2 }])).await;
+    jobs.end_run("release", &job, json!({})).await;
+    jobs.next_job().await;
+    assert_eq!(Viewer::of(&job["id"]).text(&jobs).await, json!(["dropped"]));
+}
+
+#[tokio::test]
 async fn chunks_need_a_number_and_count_towards_the_quota_until_their_job_is_deleted() {
     let jobs = Jobs::with_quota(10_000).await;
     let job = jobs.started_job().await;

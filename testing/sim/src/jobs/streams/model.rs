@@ -14,7 +14,7 @@ use crate::jobs::stored::{Job, Stored};
 pub(super) struct Model {
     /// The numbers of the reports whose chunks are stored.
     pub(super) applied: BTreeSet<Option<u64>>,
-    /// The gaps of each job, and the chunks that it has not discarded.
+    /// The chunks and gaps that each job has not discarded.
     texts: BTreeMap<Sequence, Vec<NewChunk>>,
 }
 
@@ -24,17 +24,14 @@ impl Model {
     }
 
     fn append(&mut self, job: &Job, chunk: &NewChunk) {
-        if let (Some(_), ChunkOrigin::Step { occurrence, tries, .. }) = (&chunk.data, &chunk.origin) {
+        if let ChunkOrigin::Step { occurrence, tries, .. } = &chunk.origin {
             self.retain(job, |origin| !is_earlier_try(origin, *occurrence, *tries));
         }
         self.texts.entry(job.order()).or_default().push(chunk.clone());
     }
 
     fn retain(&mut self, job: &Job, is_kept: impl Fn(&ChunkOrigin) -> bool) {
-        self.texts
-            .entry(job.order())
-            .or_default()
-            .retain(|chunk| chunk.data.is_none() || is_kept(&chunk.origin));
+        self.texts.entry(job.order()).or_default().retain(|chunk| is_kept(&chunk.origin));
     }
 }
 
@@ -49,6 +46,7 @@ fn is_replayed(origin: &ChunkOrigin, steps: &[StepView]) -> bool {
         ChunkOrigin::After(order) => {
             row.order > Some(*order) && retried.is_none_or(|failure| *order < failure)
         }
+        ChunkOrigin::Overflow(order) => row.order > Some(*order),
         ChunkOrigin::Step { occurrence, tries, .. } => {
             (row.occurrence, row.tries.max(1)) == (*occurrence, *tries)
         }
@@ -71,6 +69,8 @@ impl World {
             }
             let steps = journals::steps(after, job);
             if job.delivery.lease_generation != was.delivery.lease_generation && job.lease().is_some() {
+                let shows_progress = job.row.progress_digest > Some(0);
+                demand!(!(steps.is_empty() && shows_progress), "{job:?} starts over with its old progress");
                 self.model.retain(job, |origin| is_replayed(origin, &steps));
                 if self.model.text(job).iter().any(Option::is_some) {
                     self.driver.note("kept chunks");

@@ -1,6 +1,8 @@
 //! The viewers' long polls, and the job to which each viewer's ID leads.
 
-use millpond_rules::job::{JobId, JobState, JobValue, Span};
+use millpond_rules::id::Sequence;
+use millpond_rules::job::{JobId, JobIdentity, JobState, JobValue, Span};
+use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, JobCommand, JobOutcome, Outcome};
 use millpond_runtime::environment::Ticket;
 
@@ -17,48 +19,89 @@ pub(super) const VIEWERS: u128 = 3;
 const POLLS_MAX: usize = 10;
 const HOUR_MILLIS: i64 = 3_600_000;
 
-/// Returns a job, or its last heir.
-fn heir(stored: &Stored, id: JobId) -> Option<&Job> {
-    let next = |job: &&Job| stored.find(QUEUE, job.row.redriven_as()?.id);
-    let linked = std::iter::successors(stored.find(QUEUE, id), next).last();
-    if linked.is_some_and(|job| job.row.redriven_as().is_none()) {
-        return linked;
-    }
-    let is_heir = |job: &&Job| {
+/// Returns the newest job that continues any job with this ID.
+fn newest_heir(stored: &Stored, id: JobId) -> Option<&Job> {
+    stored.jobs.values().rfind(|job| {
         *job.queue == *QUEUE
             && job.row.sent_as.as_ref().is_some_and(|first| first.id == id)
             && job.row.redriven_as().is_none()
-            && Some(job.order()) > linked.map(Job::order)
-    };
-    stored.jobs.values().rfind(is_heir).or(linked)
-}
-
-/// Returns the hour in which another job last took the payload of a debounced send, and that job.
-fn merge(stored: &Stored, id: JobId) -> Option<(i64, JobId)> {
-    let prefix = format!("{:08x}/merged/", stored.queues.get(QUEUE)?.queue.0);
-    stored.entries.iter().rev().find_map(|(key, value)| {
-        let JobValue::Edge(_, job) = value else { return None };
-        let hour = key.strip_prefix(&prefix)?.strip_suffix(&format!("/{id}"))?;
-        Some((i64::from_str_radix(hour, 16).ok()?, *job))
     })
 }
 
-fn superseding<'a>(stored: &'a Stored, job: &Job) -> Option<&'a Job> {
-    let key = format!("{:08x}/output/{:012x}", job.delivery.queue.0, job.order().0);
-    let JobValue::Text(output) = stored.entries.get(&*key)? else { return None };
-    let ids = (1..=IDS).map(|id| JobId(id.into()));
-    let id =
-        ids.chain(stored.jobs.values().map(|job| job.row.id)).find(|id| output.contains(&id.to_string()))?;
-    let is_reused = stored.find(QUEUE, id).is_some_and(|other| other.delivery.sent_at > job.delivery.due_at);
-    heir(stored, id).filter(|next| !is_reused && next.order() > job.order())
+fn first_order(job: &Job) -> Sequence {
+    job.row.sent_order.unwrap_or(job.order())
 }
 
-fn followed(stored: &Stored, id: JobId) -> Option<&Job> {
-    let mut job = heir(stored, id).or_else(|| heir(stored, merge(stored, id)?.1))?;
-    while job.state() == JobState::Cancelled && job.row.gave_way {
-        job = superseding(stored, job)?;
+/// Returns a job, or its last heir.
+fn after_redrives<'a>(stored: &'a Stored, job: &'a Job, now: Timestamp) -> Option<&'a Job> {
+    let next = |job: &&Job| stored.find(QUEUE, job.row.redriven_as()?.id);
+    let first_id = job.row.sent_as.as_ref().map_or(job.row.id, |first| first.id);
+    let linked = std::iter::successors(Some(job), next).find(|job| job.row.redriven_as().is_none());
+    linked
+        .or_else(|| newest_heir(stored, first_id).filter(|heir| first_order(heir) == first_order(job)))
+        .or_else(|| {
+            let from = format!("{first_id}/{:012x}", first_order(job).0);
+            successor(stored, forward(stored, "replaced", &from, now)?, now)
+        })
+}
+
+/// Returns the target of a forward, which lasts until the end of the next hour.
+fn forward(stored: &Stored, kind: &str, from: &str, now: Timestamp) -> Option<JobIdentity> {
+    let queue = stored.queues.get(QUEUE)?.queue.0;
+    let hour = now.as_millis() / HOUR_MILLIS;
+    [hour, hour - 1].into_iter().find_map(|hour| {
+        match stored.entries.get(&*format!("{queue:08x}/{kind}/{hour:012x}/{from}"))? {
+            JobValue::Forward(job) => Some(*job),
+            _ => None,
+        }
+    })
+}
+
+/// Finds a successor by its order, which no other job can have.
+fn successor(stored: &Stored, JobIdentity { id, order }: JobIdentity, now: Timestamp) -> Option<&Job> {
+    if let Some(job) = stored.jobs.get(&order) {
+        return after_redrives(stored, job, now);
     }
-    job.row.redriven_as().is_none().then_some(job)
+    match forward(stored, "replaced", &format!("{id}/{:012x}", order.0), now) {
+        Some(next) => successor(stored, next, now),
+        None => newest_heir(stored, id).filter(|heir| first_order(heir) == order),
+    }
+}
+
+fn replacement(job: &Job) -> Option<JobIdentity> {
+    job.row.gave_way_to.as_deref().copied().filter(|_| job.state() == JobState::Cancelled)
+}
+
+fn followed(stored: &Stored, id: JobId, now: Timestamp) -> Option<&Job> {
+    let mut job = if let Some(job) = stored.find(QUEUE, id) {
+        after_redrives(stored, job, now)?
+    } else {
+        let forwards = ["merged", "replaced"].map(|kind| forward(stored, kind, &id.to_string(), now));
+        let heir = newest_heir(stored, id);
+        match forwards.into_iter().flatten().max_by_key(|next| next.order) {
+            Some(next) if Some(next.order) > heir.map(first_order) => successor(stored, next, now)?,
+            _ => heir?,
+        }
+    };
+    while let Some(next) = replacement(job) {
+        job = successor(stored, next, now)?;
+    }
+    Some(job)
+}
+
+/// Checks that a job gives way only to one of its key, and still leads to an unfinished one once it is deleted.
+pub(super) fn check_replacements(before: &Stored, after: &Stored) -> Verdict {
+    for job in before.jobs.values() {
+        let Some(next) = replacement(job) else { continue };
+        let Some(other) = after.jobs.get(&next.order) else { continue };
+        demand!((other.row.id, &other.row.key) == (next.id, &job.row.key), "{job:?} gave way to {other:?}");
+        let own = JobIdentity { id: job.row.id, order: job.order() };
+        let was_unfinished = before.jobs.get(&next.order).is_some_and(|was| was.state() <= JobState::Active);
+        if was_unfinished && other.delivery.expires_at > after.now() {
+            demand!(successor(after, own, after.now()).is_some(), "{job:?} no longer leads to {other:?}");
+        }
+    }
+    Ok(())
 }
 
 impl World {
@@ -97,9 +140,10 @@ impl World {
 
     pub(super) fn redirect_viewers(&mut self, before: &Stored) {
         for viewer in self.polls.values_mut().flatten() {
-            let awaited = followed(before, viewer.id).and_then(|job| self.stored.jobs.get(&job.order()));
+            let awaited =
+                followed(before, viewer.id, before.now()).and_then(|job| self.stored.jobs.get(&job.order()));
             if awaited.is_some_and(|job| job.state() <= JobState::Active)
-                && awaited != followed(&self.stored, viewer.id)
+                && awaited != followed(&self.stored, viewer.id, self.stored.now())
             {
                 viewer.redirect();
             }
@@ -124,12 +168,11 @@ impl World {
             return Ok(());
         }
         for viewer in self.polls.values().flatten().chain(&self.viewers) {
-            // A merge is remembered until the end of the next hour.
-            let is_old = |(hour, _)| hour + 1 < now.as_millis() / HOUR_MILLIS;
-            if heir(&self.stored, viewer.id).is_none() && merge(&self.stored, viewer.id).is_some_and(is_old) {
+            let job = followed(&self.stored, viewer.id, now);
+            // The end of a forward wakes no viewer.
+            if job != followed(&self.stored, viewer.id, self.stored.now()) {
                 continue;
             }
-            let job = followed(&self.stored, viewer.id);
             viewer.check(job, &self.stored, &self.model)?;
             if let Some(other) = job.filter(|job| job.row.id != viewer.id) {
                 self.driver.note(if other.row.sent_as.is_some() {

@@ -31,8 +31,8 @@ struct View {
     /// The chunks of this stream, including discarded ones.
     received: BTreeSet<Rc<str>>,
     state: Option<JobState>,
-    /// The chunks with their sources, and `None` for each gap.
-    text: Vec<Option<(u32, Rc<str>)>>,
+    /// The source of each chunk or gap, and the data of a chunk.
+    text: Vec<(u32, Option<Rc<str>>)>,
 }
 
 #[derive(Default)]
@@ -68,6 +68,7 @@ impl Viewer {
             queue: QUEUE.into(),
             id: self.id,
             after: self.view.cursor.map(|cursor| cursor.to_string().into()),
+            omits_contents: false,
         }
     }
 
@@ -99,7 +100,7 @@ impl Viewer {
         demand!(*phase == expected, "the viewer of {id} is {phase:?} for {job:?}");
         let Some(job) = job else { return Ok(()) };
         demand!(view.state == Some(job.state()), "the viewer of {id} shows {:?} for {job:?}", view.state);
-        let shown: Vec<_> = view.text.iter().map(|chunk| chunk.as_ref().map(|(_, data)| &**data)).collect();
+        let shown: Vec<_> = view.text.iter().map(|(_, data)| data.as_deref()).collect();
         let text = model.text(job);
         demand!(shown == text, "the viewer of {id} shows {shown:?} instead of {text:?}");
         let received = view.received.len();
@@ -108,7 +109,7 @@ impl Viewer {
         // An aborted attempt can report progress after the result.
         if let (Phase::Following, Some(JobValue::Report(report))) = (phase, stored.entries.get(&*key)) {
             demand!(
-                view.progress == report.progress,
+                view.progress == report.progress.clone().filter(|_| job.row.progress_digest != Some(0)),
                 "the viewer of {id} shows {:?} for {report:?}",
                 view.progress
             );
@@ -130,15 +131,15 @@ impl View {
             JobEvent::Item(StreamItem::Chunk { source, data, .. }) => {
                 let data = Rc::<str>::from(data);
                 demand!(self.received.insert(Rc::clone(&data)), "a viewer got a chunk twice: {data}");
-                self.text.push(Some((source, data)));
+                self.text.push((source, Some(data)));
                 "chunks"
             }
             JobEvent::Item(StreamItem::Discard { sources, .. }) => {
-                self.text.retain(|chunk| chunk.as_ref().is_none_or(|(source, _)| !sources.contains(source)));
+                self.text.retain(|(source, _)| !sources.contains(source));
                 "discards"
             }
-            JobEvent::Item(StreamItem::Gap(_)) => {
-                self.text.push(None);
+            JobEvent::Item(StreamItem::Gap { source, .. }) => {
+                self.text.push((source, None));
                 "gaps"
             }
             JobEvent::Position(_) => "positions",
@@ -147,7 +148,7 @@ impl View {
                     self.progress.as_ref() != Some(&progress),
                     "a viewer got the progress {progress} twice"
                 );
-                self.progress = Some(progress);
+                self.progress = Some(progress).filter(|progress| **progress != *"null");
                 "progress"
             }
             JobEvent::Result { state, .. } => {

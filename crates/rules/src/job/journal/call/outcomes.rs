@@ -151,7 +151,7 @@ impl Transaction<'_> {
     /// Passes an end on to the calls that await a job. `job` is as it was before.
     pub(in crate::job) fn answer_callers(&mut self, job: &Job, end: End<'_>) -> Step<()> {
         let (state, output) = match end {
-            End::Replaced(other, _) => return self.pass_callers_to(job, other),
+            End::Replaced(other, _) => return self.pass_callers_to(job, other.id),
             _ if !job.is_awaited() => return Ok(()),
             End::Deleted | End::Expired if planted!(ChildEndMissed) => return Ok(()),
             End::Cancelled(reason) => (ChildState::Cancelled, reason),

@@ -42,7 +42,7 @@ impl Transaction<'_> {
         for earlier in self.refs(&new.debounces(UNFINISHED), None, SUPERSEDED_MAX)? {
             let Some(job) = self.load(&new.queue, earlier)? else { continue };
             if job.state().is_queued() && !job.row.has_progress() && !self.has_expired(&job) {
-                self.supersede(&job, new.row.id)?;
+                self.supersede_by(&job, new.identity())?;
             }
         }
         Ok(())
