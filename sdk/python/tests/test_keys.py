@@ -116,7 +116,7 @@ def test_tasks_run_on_a_sender_key_a_send_only_role_and_a_worker_key(secured, da
         pytest.raises(MillpondError, blind.job_queue("default").job(job.id).result, WAIT).match("hides payloads")
 
 
-def test_a_key_that_is_too_narrow_fails_only_what_it_does_not_allow(secured, web, worker):
+def test_a_key_that_is_too_narrow_fails_only_what_it_does_not_allow(secured, web, worker, logged):
     process = worker("--processes", "1")
     job = web.double.enqueue(1)
     payroll = web.app.job_queue("payroll")
@@ -125,6 +125,10 @@ def test_a_key_that_is_too_narrow_fails_only_what_it_does_not_allow(secured, web
             call()
     with refused("sender"):
         job.retry()
+    row = web.double.prepare(1)
+    with Millpond(api_key=secured.create_key(role="sender", queues=QUEUES)) as app, refused("payroll"):
+        app.send_batch([row] * 1000 + [payroll.prepare()], final=row)
+    assert "stays open" in logged()[-1]
 
     async def last_event(handle):
         return [event async for event in handle.aevents()][-1]
@@ -134,7 +138,7 @@ def test_a_key_that_is_too_narrow_fails_only_what_it_does_not_allow(secured, web
 
     job.cancel()
     own, foreign = asyncio.run(follow_both())
-    assert (own.state, foreign.code) == ("cancelled", "credential_scope")
+    assert (own.state, foreign.code, foreign.status) == ("cancelled", "credential_scope", 403)
     assert process.wait(WAIT) != 0
     assert "sender" in process.output()
     assert "Traceback" not in process.output()

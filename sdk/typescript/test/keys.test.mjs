@@ -11,7 +11,7 @@ import { startSecuredServer } from './support/keys.mjs'
 import { query, startPostgres } from './support/postgres.mjs'
 import { DEADLINE_MS, eventually } from './support/wait.mjs'
 
-const REFUSED = { code: 'credential_scope', retryable: false }
+const REFUSED = { code: 'credential_scope', status: 403, retryable: false }
 const OUTSIDE = { ...REFUSED, message: /payroll.*shop-\*|shop-\*.*payroll/ }
 const LATER = { delayMs: 3_600_000 }
 
@@ -157,6 +157,15 @@ describe('narrow keys', { timeout: DEADLINE_MS }, () => {
       assert.equal(await empty.result(), 0)
     })
   }
+
+  test('a sender that may not cancel warns of the batch that a failed upload leaves open', async () => {
+    const app = await connect({ role: 'sender' })
+    const row = app.task('shop-row').prepare()
+    const rows = [...Array(1000).fill(row), app.task('payroll').prepare()]
+    await assert.rejects(app.sendBatch(rows, { final: row }), OUTSIDE)
+    const [, id] = /batch (\S+) stays open/.exec(warnings.pop())
+    assert.equal((await app.jobBatch(id).status()).state, 'open')
+  })
 
   test('a sender publishes, and in a transaction verifies the database by one of its tasks', async () => {
     const admin = await connect({ scopes: ['admin'], queues: undefined })

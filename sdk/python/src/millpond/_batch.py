@@ -2,7 +2,6 @@
 
 import threading
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
 from ._client import Client
@@ -29,6 +28,7 @@ from ._send import PreparedJob, Sender, check_prepared, with_id
 from ._sending.batch import SKIPPED_LISTED_MAX, BatchSender, Members, add_in_transaction
 from ._sending.repeats import Repeats
 from ._sending.sql import require_transaction
+from ._warnings import warn_once
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
@@ -190,10 +190,7 @@ def start_batch(
     except BaseException as error:
         if sender.id and cancels_on_error and not isinstance(error, GeneratorExit):
             # An interrupted caller should not wait for the end of an outage.
-            with suppress(MillpondError):
-                yield from _cancel_batch(
-                    client, sender.id, None if isinstance(error, Exception) else now() + TRY_TIMEOUT
-                )
+            yield from _cancel_partial(client, sender.id, None if isinstance(error, Exception) else now() + TRY_TIMEOUT)
         raise
     handle: JobHandle[R] = JobHandle(client, final.queue, final_job["id"])
     batch = JobBatch(client, sender.id, handle._with_types(final._types), sender.report)
@@ -201,6 +198,14 @@ def start_batch(
     if seal and client.is_inline:
         yield from batch._seal()
     return batch
+
+
+def _cancel_partial(client: Client, id: str, deadline: float | None) -> Operation[None]:
+    try:
+        yield from _cancel_batch(client, id, deadline)
+    except MillpondError as error:
+        if error.code == "credential_scope":
+            warn_once(f"batch {id} stays open after its failed upload, and its members run: {error}")
 
 
 def _cancel_batch(client: Client, id: str, deadline: float | None = None) -> Operation[object]:

@@ -41,5 +41,7 @@ export async function readNews(connection: Requester, jobs: Cursor[], waitMs: nu
 }
 
 export function throwIfRefused({ error }: News): void {
-  if (error) throw new MillpondError(error.code, error.detail, { status: error.code === 'job_not_found' ? 404 : 400 })
+  if (!error) return
+  const statuses: Record<string, number> = { job_not_found: 404, credential_scope: 403 }
+  throw new MillpondError(error.code, error.detail, { status: statuses[error.code] ?? 400 })
 }

@@ -66,7 +66,7 @@ class Viewer:
         if error := news.get("error"):
             if error["code"] == "invalid_field":
                 raise MillpondError(error["code"], error["detail"], status=400, field="after")
-            status = 404 if error["code"] == "job_not_found" else None
+            status = {"job_not_found": 404, "credential_scope": 403}.get(error["code"])
             raise MillpondError(error["code"], error["detail"], status=status, value=self._job["id"])
         self.is_done = news.get("done", False)
         events: list[Wire] = news.get("events", [])

@@ -1,7 +1,7 @@
 /** The calls on one batch: any number of jobs, and a final job that runs after them. */
 
 import { warn } from '../../base/connect-options.js'
-import { invalidField, refuseUnknown } from '../../base/errors.js'
+import { hasCode, invalidField, refuseUnknown } from '../../base/errors.js'
 import { call, pages } from '../../http/api.js'
 import type { InTransaction } from '../../transactions/index.js'
 import { toWire } from '../../wire/convert.js'
@@ -151,13 +151,22 @@ export async function createBatch<Result>(
   try {
     await upload.run(jobs)
   } catch (error) {
-    // If the cancellation fails too, the first error is the one that explains why.
-    if (upload.batchId && !isResumable && db === undefined)
-      await new JobBatch(session, upload.batchId).cancel().catch(() => {})
+    if (upload.batchId && !isResumable && db === undefined) await cancelPartial(session, upload.batchId)
     throw error
   }
   await warnOfSkipped(session, upload, upload.report.skipped[0])
   return new JobBatch(session, upload.batchId!, { report: upload.report })
+}
+
+/** Does not reject if the cancellation fails too, because the upload's error is the one that explains why. */
+async function cancelPartial(session: Session, batchId: string): Promise<void> {
+  try {
+    await new JobBatch(session, batchId).cancel()
+  } catch (error) {
+    if (!hasCode(error, 'credential_scope')) return
+    const message = `batch ${batchId} stays open after its failed upload, and its members run: ${error.message}`
+    warn(await session.connection.route(), message, { type: 'batch_left_open', batchId })
+  }
 }
 
 async function warnOfSkipped(
