@@ -83,6 +83,16 @@ impl Core {
         self.count_failed_attempt(reader, attempt.ended_at);
     }
 
+    /// Removes the error of a deleted job from its queue's latest failure, because it can quote the job's data.
+    pub(crate) fn forget_error(&mut self, queue: QueueNumber, message: MessageId) {
+        let last = self.evidence.get(&queue).and_then(|row| row.last_failure.as_ref());
+        if last.is_some_and(|last| last.message == message)
+            && let Some(last) = self.evidence_mut(queue).and_then(|row| row.last_failure.as_mut())
+        {
+            last.error = None;
+        }
+    }
+
     /// Counts messages that left a queue or group unfinished. `messages` names any number of them.
     pub(crate) fn note_loss(
         &mut self,

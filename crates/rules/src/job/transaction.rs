@@ -94,6 +94,8 @@ pub(crate) enum Tally {
     CountedUntil(Timestamp),
     /// A dead letter arrived.
     DeadLetter,
+    /// A client has deleted a job.
+    Deleted(MessageId),
     Delivered,
     /// A job for which a caller may be waiting has finished or was deleted.
     Ended(JobId),

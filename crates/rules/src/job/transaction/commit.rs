@@ -89,6 +89,7 @@ impl Core {
             Tally::Changed(id) => self.wake_job_waiters(number, id..=id),
             Tally::CountedUntil(at) => self.tasks.add_at(Task::Rates(number), at),
             Tally::DeadLetter => self.note_dead_letter_queue(number),
+            Tally::Deleted(message) => self.forget_error(number, message),
             Tally::Delivered => counters.total_delivered += 1,
             Tally::Ended(id) => self.wake_job_waiters(number, id..=id),
             Tally::Expired(message) => {
