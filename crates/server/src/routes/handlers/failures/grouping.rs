@@ -2,6 +2,8 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::LazyLock;
 
 use millpond_api::failures::ERROR_ID_BYTES;
 use millpond_rules::evidence::{Attempt, Trail};
@@ -11,6 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::routes::convert::object::Object;
 use crate::routes::convert::value::at;
+use crate::routes::hiding;
 
 const GROUPS_MAX: usize = 100;
 /// The number of messages listed per group: when all groups are returned, and when only one is.
@@ -44,8 +47,12 @@ fn error_of(trail: &Trail) -> Option<String> {
 }
 
 /// Returns the ID of the group to which a failure belongs. It is the same in every queue and on every server.
+///
+/// Such a digest would confirm a guess of a hidden error, so a key with `no_payloads` gets one that this process has keyed.
 pub(super) fn error_id(trail: &Trail) -> String {
-    let digest = Sha256::digest(error_of(trail).unwrap_or_default());
+    static KEYED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    let error = error_of(trail).unwrap_or_default();
+    let digest = Sha256::digest(if hiding::applies() { KEYED.hash_one(error).to_string() } else { error });
     digest.iter().take(ERROR_ID_BYTES / 2).map(|byte| format!("{byte:02x}")).collect()
 }
 

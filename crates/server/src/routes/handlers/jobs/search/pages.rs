@@ -16,6 +16,7 @@ use crate::error::ApiError;
 use crate::http::extract::Target;
 use crate::routes::convert::job::data_of;
 use crate::routes::handlers::jobs::submit;
+use crate::routes::hiding;
 
 /// Limits the pages whose payloads are being compared, each of which takes a thread. A request takes its permit after its
 /// share of memory, so that no holder waits for memory.
@@ -32,6 +33,17 @@ pub(super) struct Filter {
 }
 
 impl Filter {
+    fn check_access(&self) -> Result<(), ApiError> {
+        let Self { data, text, source_queue: _, created_before: _ } = self;
+        if data.is_some() {
+            hiding::check_search("data")?;
+        }
+        if text.is_some() {
+            hiding::check_search("text")?;
+        }
+        Ok(())
+    }
+
     /// Keeps the first `limit` jobs that match, and ends the page after the last if it is not yet through.
     fn apply(&self, mut page: Searched, order: JobOrder, limit: usize) -> Result<Searched, ApiError> {
         let mut containment = Containment::default();
@@ -113,6 +125,7 @@ impl<'a> Pages<'a> {
             let examined_max = if self.is_first { JOBS_MAX.min(2 * limit) } else { JOBS_MAX };
             return run(Search { limit, examined_max, ..search }).await;
         };
+        filter.check_access()?;
         let order = search.order;
         let page = run(search).await?;
         let permit = COMPARING.acquire().await;
