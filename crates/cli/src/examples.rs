@@ -116,7 +116,7 @@ millpond job-queue subscribe reports month.closed
 millpond job-queue unsubscribe reports month.closed
 millpond job-queue blocked-keys ledger
 millpond job-queue delete reports
-millpond key create --scope events:publish --name checkout --ttl 90d
+millpond key create --role sender --queue 'ocr-*' --name checkout --ttl 90d
 millpond key create --scope events:write --scope events:read --name mail-worker
 millpond key list
 millpond key copy key_…

@@ -63,7 +63,7 @@ pub enum Error {
 impl Error {
     /// Returns the error for a job that completed with this `output_error`.
     pub(crate) fn output_not_stored(job_id: &str, output_error: &str) -> Self {
-        let reason = format!("has an output that could not be stored: {output_error}");
+        let reason = format!("completed without its output: {output_error}");
         Error::OutputUnavailable { job_id: job_id.to_owned(), reason }
     }
 

@@ -9,12 +9,35 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::wire;
 
-/// A request for a new access key.
+/// The role of a key, and its limits. A key with scopes has the default, which is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Grant {
+    /// `sender`, `worker`, `viewer` or `operator`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
+    /// The queues that it reaches, each a name, or a prefix and `*`. Default: all. An empty list is refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queues: Option<Vec<String>>,
+    /// What a sender may also do: `signal`, `cancel`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub allow: Vec<String>,
+    /// Whether payloads, results, progress, logs, errors and streams are hidden from it. Not for a worker.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_payloads: bool,
+}
+
+/// A request for a new access key, with either scopes or a role.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct NewKey {
     /// Any of `events:publish`, `events:write`, `events:read` and `admin`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub scopes: Vec<String>,
+    /// Its role, if it has no scopes.
+    #[serde(flatten)]
+    pub grant: Grant,
     /// The org, project or environment to bind the key to, or `*` for the whole server. Default: the environment of
     /// the caller's key, or else the server's default environment.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -31,6 +54,11 @@ pub struct NewKey {
 }
 
 impl NewKey {
+    /// Creates a request for a key with this role on all queues. [`NewKey::grant`] limits it.
+    pub fn with_role(role: impl Into<String>) -> Self {
+        Self { grant: Grant { role: Some(role.into()), ..Grant::default() }, ..Self::default() }
+    }
+
     /// Creates a request for a key with these scopes.
     pub fn with_scopes(scopes: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self { scopes: scopes.into_iter().map(Into::into).collect(), ..Self::default() }
@@ -51,6 +79,9 @@ pub struct Key {
     pub parent: String,
     /// Its scopes.
     pub scopes: Vec<String>,
+    /// Its role, if it has no scopes.
+    #[serde(flatten)]
+    pub grant: Grant,
     /// `active`, `expired` or `revoked`.
     pub state: String,
     /// The maximum number of requests per second.
@@ -80,6 +111,9 @@ pub struct Credential {
     pub parent: String,
     /// Its scopes.
     pub scopes: Vec<String>,
+    /// Its role, if it has no scopes.
+    #[serde(flatten)]
+    pub grant: Grant,
     /// The full name of the environment that short paths address.
     pub environment: String,
 }

@@ -90,7 +90,7 @@ pub use client::{Client, ClientBuilder};
 pub use error::{Effect, Error, ErrorCode, Problem};
 pub use error_text::ERROR_BYTES_MAX;
 pub use event::{AttributeValue, Data, Event};
-pub use keys::{CreatedKey, Credential, Key, NewKey};
+pub use keys::{CreatedKey, Credential, Grant, Key, NewKey};
 pub use message::{Lease, LeasedMessage, Message, MessageData, MessagePage, MessageState};
 pub use publish::{DEFAULT_TOPIC, EventPage, StoredEvent};
 pub use queue::{Queue, QueueMeta, QueuePage, QueueSpec, QueueStatus, Why};

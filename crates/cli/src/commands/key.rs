@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use millpond_client::{Client, Error, ErrorCode, NewKey};
+use millpond_client::{Client, Error, ErrorCode, Key, NewKey};
 
 use super::Common;
 use crate::exit::{Exit, Failure, Outcome};
@@ -35,8 +35,25 @@ impl KeyCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// What the key may do; can be repeated. A worker needs events:write and events:read
-    #[arg(long = "scope", required = true, value_delimiter = ',', value_name = "SCOPE",
+    /// What the key may do
+    #[arg(long, required_unless_present = "scopes", value_parser = ["sender", "worker", "viewer", "operator"])]
+    role: Option<String>,
+
+    /// Limit the role to this queue, or to a prefix such as 'ocr-*'; can be repeated [default: all queues]
+    #[arg(long = "queue", value_delimiter = ',', value_name = "PATTERN")]
+    queues: Option<Vec<String>>,
+
+    /// Let a sender also signal or cancel jobs; can be repeated
+    #[arg(long, value_delimiter = ',', value_name = "ACTION", value_parser = ["signal", "cancel"])]
+    allow: Vec<String>,
+
+    /// Hide payloads, results, progress, logs, errors and streams from the role; not for a worker
+    #[arg(long)]
+    no_payloads: bool,
+
+    /// Instead of a role, what the key may do in every queue and topic; can be repeated
+    #[arg(conflicts_with_all = ["role", "queues", "allow", "no_payloads"])]
+    #[arg(long = "scope", value_delimiter = ',', value_name = "SCOPE",
         value_parser = ["events:publish", "events:write", "events:read", "admin"])]
     scopes: Vec<String>,
 
@@ -64,6 +81,10 @@ pub(crate) struct Create {
 impl Create {
     async fn run(&self) -> Outcome {
         let mut new = NewKey::with_scopes(&self.scopes);
+        new.grant.role = self.role.clone();
+        new.grant.queues = self.queues.clone();
+        new.grant.allow = self.allow.clone();
+        new.grant.no_payloads = self.no_payloads;
         new.parent = self.parent.as_deref().or(self.common.connection.environment()).map(str::to_owned);
         new.display_name = self.name.clone();
         new.ttl = self.ttl;
@@ -97,13 +118,20 @@ async fn list(common: &Common) -> Outcome {
             key.key_id.clone(),
             key.display_name.clone(),
             key.state.clone(),
-            key.scopes.join(","),
+            access_of(key),
             key.parent.clone(),
             key.rate_limit.map(|limit| format!("{limit}/s")).unwrap_or_default(),
             key.expire_time.map(when).unwrap_or_default(),
         ]);
     }
-    common.format.list(&keys, &table, "no keys; create one with `millpond key create --scope SCOPE`")
+    common.format.list(&keys, &table, "no keys; create one with `millpond key create --role ROLE`")
+}
+
+fn access_of(key: &Key) -> String {
+    let Some(role) = &key.grant.role else { return key.scopes.join(",") };
+    let rights = [std::slice::from_ref(role), &key.grant.allow].concat().join("+");
+    let queues = key.grant.queues.as_ref().map_or("all queues".to_owned(), |queues| queues.join(","));
+    format!("{rights} on {queues}{}", if key.grant.no_payloads { ", without payloads" } else { "" })
 }
 
 #[derive(Debug, Args)]

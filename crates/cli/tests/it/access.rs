@@ -55,6 +55,21 @@ fn create_key(server: &Server, scopes: &str) -> [String; 2] {
 }
 
 #[test]
+fn a_key_with_a_role_is_created_listed_and_confined() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let server = start(&mut serve(directory.path()));
+    let flags = ["--role", "sender", "--queue", "ocr-*", "--allow", "signal,cancel", "--no-payloads"];
+    let key = server.json_one("key-create", &flags);
+    let secret = key["secret"].as_str().expect("a secret");
+    assert!(server.run(&["key", "list"]).done().contains("sender+signal+cancel on ocr-*, without payloads"));
+    assert!(server.run(&["key", "create", "--scope", "admin", "--queue", "a"]).failed(2).contains("--queue"));
+    server.run(&["job-queue", "create", "ocr-a"]).done();
+    let id = run_with(&server, secret, &["job", "send", "ocr-a", "1"]).done().trim().to_owned();
+    assert!(run_with(&server, secret, &["job", "show", "ocr-a", &id]).done().contains("$hidden"));
+    assert!(run_with(&server, secret, &["job", "send", "mail", "1"]).failed(1).contains("ocr-*"));
+}
+
+#[test]
 fn the_general_commands_need_no_read_scope_to_find_the_kind_of_a_queue() {
     let directory = tempfile::tempdir().expect("a directory");
     let server = start(&mut serve(directory.path()));

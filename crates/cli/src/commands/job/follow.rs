@@ -5,7 +5,7 @@ mod text;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use millpond_client::jobs::{FollowError, FollowedJob, JobEvent, JobEventType, Jobs};
+use millpond_client::jobs::{FollowError, FollowedJob, JobEvent, JobEventType, JobState, Jobs};
 
 use self::text::Transcript;
 use super::failure::{MISSING_JOB_ADVICE, failed};
@@ -57,6 +57,8 @@ impl Follow {
         let result = self.until_result(&jobs, job, &mut transcript).await;
         let printed = transcript.end_line();
         match result? {
+            // The job completed, and the transcript has the placeholder of an output that the key hides.
+            Some(event) if event.state == Some(JobState::Completed) && event.output.is_some() => {}
             Some(event) => wait::check(&queue, id, event.state.as_ref(), event.output, event.output_error)?,
             None => wait::check(&queue, id, None, None, None)?,
         }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use millpond_client::jobs::{Job, JobReference, JobStep, JobWait, StepKind};
+use millpond_client::{Error, ErrorCode};
 use serde_json::value::RawValue;
 
 use super::failure::failed;
@@ -41,8 +42,8 @@ impl Show {
         } else if self.common.format.json {
             print_json(&job)?;
         } else {
-            let parents = jobs.parents(&queue, &job.id).await.map_err(failed)?;
-            let children = jobs.children(&queue, &job.id).await.map_err(failed)?;
+            let parents = jobs.parents(&queue, &job.id).await.or_else(none_if_denied).map_err(failed)?;
+            let children = jobs.children(&queue, &job.id).await.or_else(none_if_denied).map_err(failed)?;
             let journal = match job.step_count {
                 Some(_) => jobs.steps(&queue, &job.id).await.map_err(failed)?,
                 None => Vec::new(),
@@ -51,6 +52,11 @@ impl Show {
         }
         Ok(Exit::Done)
     }
+}
+
+/// A sender's key can get a job, but not list its relatives.
+fn none_if_denied(error: Error) -> Result<Vec<JobReference>, Error> {
+    if error.code() == Some(&ErrorCode::CredentialScope) { Ok(Vec::new()) } else { Err(error) }
 }
 
 fn describe(job: &Job, parents: &[JobReference], children: &[JobReference], journal: &[JobStep]) -> String {

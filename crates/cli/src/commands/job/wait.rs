@@ -61,7 +61,7 @@ pub(super) async fn result(
     let job = follow(jobs, queue, awaited_id(sent).unwrap_or(&sent.id), timeout).await?;
     let printed = match &job.output {
         _ if format.json => print_json(&Awaited { sent, job: &job }),
-        Some(output) if job.state == JobState::Completed => print_json(output),
+        Some(output) if job.state == JobState::Completed && job.output_error.is_none() => print_json(output),
         _ => Ok(()),
     };
     check(queue, &job.id, Some(&job.state), job.output, job.output_error)?;
@@ -80,6 +80,11 @@ pub(super) fn check(
     let failure = match state {
         Some(JobState::Completed) => match output_error {
             None => return Ok(()),
+            // A key with `no_payloads` gets a placeholder.
+            Some(why) if output.is_some() => {
+                let what = format!("job {id} completed, but its output is hidden");
+                return Err(Failure::new(Exit::Refused, what, why).advise("use a key without --no-payloads"));
+            }
             Some(why) => {
                 Failure::new(Exit::Refused, format!("job {id} completed, but its output was not stored"), why)
             }
