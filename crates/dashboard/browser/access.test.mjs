@@ -36,7 +36,7 @@ test('signing in returns to the page, with a cookie that only the dashboard acce
 test('a key is created, and revoking it ends its session', async t => {
   const [admin, user] = [await open(t, keyed), await open(t, keyed)]
   await signIn(admin, ADMIN_KEY, '/ui/keys')
-  await click(admin, 'Create key')
+  await click(admin, 'Create key with scopes')
   await admin.getByLabel('events:write').check()
   await click(admin, 'Create access key')
   await signIn(user, await admin.locator('.secret').innerText())

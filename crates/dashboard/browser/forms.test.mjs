@@ -461,7 +461,7 @@ const keyNamed = async name => (await server.api('keys')).keys.find(key => key.d
 
 const KEYS = {
   async 'create-key'(c) {
-    await c.press('keys', 'Create key')
+    await c.press('keys', 'Create key with scopes')
     const inputs = {
       display_name: ['On call'],
       scopes: [['events:read', 'events:write']],
@@ -473,6 +473,24 @@ const KEYS = {
       const key = await keyNamed('On call')
       return { ...key, scopes: key.scopes.sort(), ttl: `${Math.round(seconds(key.create_time, key.expire_time) / 86_400)}d` }
     })
+  },
+  async 'create-role-key'(c) {
+    await c.press('keys', 'Create key')
+    const inputs = {
+      display_name: ['Web'],
+      role: [{ option: 'sender' }, 'sender'],
+      queues: ['mail, ocr-*', ['mail', 'ocr-*']],
+      allow: [['signal']],
+      no_payloads: [true],
+      parent: ['acme/shop', 'orgs/acme/projects/shop'],
+      ttl: ['9d', 9 * 86_400],
+      rate_limit: [50]
+    }
+    await c.submit(inputs, async () => {
+      const key = await keyNamed('Web')
+      return { ...key, ttl: Math.round(seconds(key.create_time, key.expire_time) / 86_400) * 86_400 }
+    })
+    await c.press('keys', 'Revoke…', 'tr:has-text("sender + signal on mail, ocr-*, without payloads")')
   },
   async 'revoke-key'(c) {
     await server.api('keys', { scopes: ['events:read'], display_name: 'Retired' })

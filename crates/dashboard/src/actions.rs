@@ -1,11 +1,12 @@
 //! Shows an action's form or confirmation, and performs it through the API.
 //!
-//! Hiding an action from a key without its scopes is a courtesy. The API enforces them.
+//! Hiding an action from a key without its scopes or role is a courtesy. The API enforces them.
 
 mod bulk;
 mod derive;
 mod edits;
 mod field;
+mod keys;
 mod messages;
 mod outcome;
 mod resources;
@@ -18,6 +19,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::api::{parse, with_query};
+use crate::credential::role_lacks;
 use crate::error::{Error, Result};
 use crate::format::counted;
 use crate::json::items;
@@ -40,6 +42,10 @@ struct Action {
     explanation: &'static str,
     is_destructive: bool,
     scopes: &'static [&'static str],
+    /// The OpenAPI ID of its request on a queue. Without one, no role is offered the action.
+    operation: &'static str,
+    /// Whether a key with queue patterns cannot perform it.
+    needs_all_queues: bool,
     /// The method and the path. Here and in `body` and `next`, `$name` is a field's value.
     request: &'static str,
     body: &'static str,
@@ -72,6 +78,8 @@ const ACTION: Action = Action {
     explanation: "",
     is_destructive: false,
     scopes: WRITE,
+    operation: "",
+    needs_all_queues: false,
     request: "",
     body: "{}",
     returns: Returns::Untyped,
@@ -103,7 +111,7 @@ enum Affects {
 }
 
 fn all() -> impl Iterator<Item = &'static Action> {
-    [messages::ACTIONS, resources::ACTIONS, edits::ACTIONS, selection::ACTIONS, bulk::ACTIONS]
+    [messages::ACTIONS, resources::ACTIONS, keys::ACTIONS, edits::ACTIONS, selection::ACTIONS, bulk::ACTIONS]
         .into_iter()
         .flatten()
 }
@@ -114,10 +122,23 @@ fn find(name: &str) -> Result<&'static Action> {
         .ok_or_else(|| Error::not_found(format!("there is no action {name:?}")))
 }
 
-/// Returns the names of the actions that the user's scopes permit.
+/// Returns why the user's key cannot perform an action.
+fn obstacle(visit: &Visit, action: &Action) -> Option<String> {
+    let Some(role) = visit.credential["role"].as_str() else {
+        let scope = action.scopes.iter().find(|scope| !visit.has_scope(scope))?;
+        return Some(format!("this action needs a key with the scope {scope}"));
+    };
+    let single = action.repeats.and_then(|name| find(name).ok()).unwrap_or(action);
+    if role_lacks(&visit.credential, single.operation) {
+        return Some(format!("the role {role} does not allow this action"));
+    }
+    (single.needs_all_queues && visit.has_queue_patterns())
+        .then(|| "this action needs a key for all queues".to_owned())
+}
+
+/// Returns the names of the actions that the user's key permits.
 pub(crate) fn allowed(visit: &Visit) -> Vec<&'static str> {
-    let permitted = all().filter(|action| action.scopes.iter().all(|scope| visit.has_scope(scope)));
-    permitted.map(|action| action.name).collect()
+    all().filter(|action| obstacle(visit, action).is_none()).map(|action| action.name).collect()
 }
 
 /// Describes the action that redirected here. The query can select only numbers and fixed text.
@@ -134,11 +155,8 @@ pub(crate) fn notice(query: &Parameters) -> Option<String> {
 
 pub(crate) async fn ask(visit: &Visit, name: &str) -> Result<Response> {
     let action = find(name)?;
-    if let Some(scope) = action.scopes.iter().find(|scope| !visit.has_scope(scope)) {
-        return Err(Error::new(
-            StatusCode::FORBIDDEN,
-            format!("this action needs a key with the scope {scope}"),
-        ));
+    if let Some(why) = obstacle(visit, action) {
+        return Err(Error::new(StatusCode::FORBIDDEN, why));
     }
     let mut values = visit.query.clone();
     values.retain(|name| name != "env" && !NOTICE_PARAMETERS.contains(&name));
@@ -194,7 +212,7 @@ pub(crate) async fn perform(visit: &Visit, name: &str, mut values: Parameters) -
     };
     // A secret must not enter a URL, so this is the one result that does not redirect.
     if let Some(key) = key {
-        return page(visit, "key_created", key);
+        return page(visit, "key_created", json!({ "key": key }));
     }
     let next = match (rest, action.next) {
         (Some(token), _) => continuation(visit, action, values, token),

@@ -94,3 +94,11 @@ pub(crate) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
         other => other.map(Some),
     }
 }
+
+/// As [`optional`], for a part of a page that may also lie outside the key's queues.
+pub(crate) fn visible<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.status() == StatusCode::FORBIDDEN => Ok(None),
+        other => optional(other),
+    }
+}

@@ -7,6 +7,7 @@
 mod actions;
 mod api;
 mod chart;
+mod credential;
 mod error;
 mod format;
 mod graph;

@@ -14,6 +14,11 @@ pub(crate) const SHOWN_BYTES_MAX: usize = 32 << 10;
 const DUMPED_BYTES_MAX: usize = 512;
 const PREVIEW_CHARACTERS_MAX: usize = 160;
 
+/// Returns the text to show if this JSON is the API's placeholder for a hidden value.
+pub(crate) fn hidden_label(json: &[u8]) -> Option<&'static str> {
+    (json == br#"{"$hidden":true}"#).then_some("[hidden]")
+}
+
 /// The bytes of a payload, or its first bytes.
 pub(crate) struct Payload {
     bytes: Vec<u8>,
@@ -67,13 +72,16 @@ impl Payload {
 
     /// Returns the beginning, for a list.
     pub(crate) fn preview(&self) -> String {
-        match self.text(4 * PREVIEW_CHARACTERS_MAX) {
+        match hidden_label(&self.bytes).or(self.text(4 * PREVIEW_CHARACTERS_MAX)) {
             Some(text) => text.chars().take(PREVIEW_CHARACTERS_MAX).collect(),
             None => format!("(binary, {} bytes)", self.bytes.len()),
         }
     }
 
     pub(crate) fn show(&self) -> Shown {
+        if let Some(label) = hidden_label(&self.bytes) {
+            return Shown { format: "Hidden from this key", text: label.to_owned(), cut_at: None };
+        }
         let (format, covered, text) = match self.text(SHOWN_BYTES_MAX) {
             Some(text) if self.is_json => ("JSON", text.len(), json::indent(text)),
             Some(text) => ("Text", text.len(), text.to_owned()),

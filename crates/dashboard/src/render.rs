@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::api::with_query;
+use crate::credential::can_open;
 use crate::error::{Error, Result};
 use crate::viewer::page_url;
 use crate::visit::Visit;
@@ -50,7 +51,9 @@ pub(crate) fn page(visit: &Visit, template: &str, data: serde_json::Value) -> Re
 pub(crate) fn page_with(shared: impl Serialize, template: &str, data: serde_json::Value) -> Result<Response> {
     let variables = context! { ..Value::from_serialize(data), ..Value::from_serialize(shared) };
     let html = TEMPLATES.get_template(template).and_then(|template| template.render(variables));
-    Ok(Html(html.map_err(|error| Error::internal(format!("{error:#}")))?).into_response())
+    let html = html.map_err(|error| Error::internal(format!("{error:#}")))?;
+    // A link to a page that the key cannot open becomes plain text. No value can match, since its quotes are escaped.
+    Ok(Html(html.replace(r#" href="""#, "")).into_response())
 }
 
 pub(crate) fn error(shared: impl Serialize, error: &Error) -> Response {
@@ -58,8 +61,11 @@ pub(crate) fn error(shared: impl Serialize, error: &Error) -> Response {
 }
 
 /// The template function `url(page, {name: value}…)`: a page in the selected environment. Later maps override
-/// earlier ones, and empty values are omitted.
+/// earlier ones, and empty values are omitted. It is empty if the key cannot open the page.
 fn url(state: &State, page: &str, maps: Rest<Value>) -> std::result::Result<String, minijinja::Error> {
+    if !can_open(page, &strings(state, "closed_sections")?, &strings(state, "queue_patterns")?) {
+        return Ok(String::new());
+    }
     let mut parameters = std::collections::BTreeMap::new();
     for map in maps.iter() {
         for name in map.try_iter()? {
@@ -71,6 +77,11 @@ fn url(state: &State, page: &str, maps: Rest<Value>) -> std::result::Result<Stri
     let [prefix, environment] =
         ["prefix", "env"].map(|name| state.lookup(name).unwrap_or_default().to_string());
     Ok(with_query(&page_url(&prefix, page, &environment), &parameters))
+}
+
+/// Reads a variable that is a list, null or undefined.
+fn strings(state: &State, name: &str) -> std::result::Result<Vec<String>, minijinja::Error> {
+    Ok(state.lookup(name).unwrap_or_default().try_iter()?.map(|item| item.to_string()).collect())
 }
 
 #[cfg(test)]

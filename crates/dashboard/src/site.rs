@@ -12,10 +12,11 @@ use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
 use crate::api::{Api, with_query};
+use crate::credential::grants;
 use crate::error::{Error, Result};
 use crate::render::{self, page_with};
 use crate::viewer::Viewer;
-use crate::visit::{Parameters, Visit, grants};
+use crate::visit::{Parameters, Visit};
 use crate::{actions, pages, session};
 
 const SIGN_IN_BYTES_MAX: usize = 32 << 10;
@@ -168,9 +169,12 @@ async fn check_key(api: &Api, key: &str) -> Result<()> {
     if key.is_empty() || !key.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         return Err(Error::new(StatusCode::UNAUTHORIZED, "this key is unknown"));
     }
-    if !grants(&api.get("/v1/credential").await?, "events:read") {
-        let detail = "this key lacks the scope events:read, which the dashboard needs";
-        return Err(Error::new(StatusCode::FORBIDDEN, detail));
-    }
-    Ok(())
+    let credential = api.get("/v1/credential").await?;
+    let detail = match credential["role"].as_str() {
+        Some("viewer" | "operator") => return Ok(()),
+        Some(role) => format!("this key has the role {role}, and the dashboard needs viewer or operator"),
+        None if grants(&credential, "events:read") => return Ok(()),
+        None => "this key lacks the scope events:read, which the dashboard needs".to_owned(),
+    };
+    Err(Error::new(StatusCode::FORBIDDEN, detail))
 }

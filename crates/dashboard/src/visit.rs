@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use axum::http::Uri;
+use axum::http::{StatusCode, Uri};
 use millpond_api::name::EnvironmentName;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::actions;
 use crate::api::{Api, with_query};
+use crate::credential::{closed_sections, grants};
 use crate::error::{Error, Result};
-use crate::json::{items, text};
+use crate::json::text;
 use crate::viewer::{Viewer, page_url};
 
 /// How long the navigation waits for the environment, so that the Servers page opens while that is unavailable.
@@ -126,6 +127,22 @@ impl Visit {
         grants(&self.credential, scope)
     }
 
+    pub(crate) fn hides_payloads(&self) -> bool {
+        self.credential["no_payloads"] == true
+    }
+
+    pub(crate) fn has_queue_patterns(&self) -> bool {
+        self.credential["queues"].is_array()
+    }
+
+    /// Refuses a page that downloads or searches payloads, if the key would get only their placeholders.
+    pub(crate) fn require_payloads(&self) -> Result<()> {
+        if self.hides_payloads() {
+            return Err(Error::new(StatusCode::FORBIDDEN, "this key cannot read or search payloads"));
+        }
+        Ok(())
+    }
+
     /// Whether the selected environment is the server's default, and lies outside the key's parent.
     pub(crate) fn needs_environment(&self) -> bool {
         let (parent, own) = (text(&self.credential["parent"]), text(&self.credential["environment"]));
@@ -152,15 +169,13 @@ impl Visit {
             "query": self.query,
             "here": with_query(&self.path, &kept),
             "is_admin": self.has_scope("admin"),
+            "closed_sections": closed_sections(&self.credential),
+            "queue_patterns": self.credential["queues"],
             "allowed": actions::allowed(self),
             "notice": actions::notice(&self.query),
             "refusal": self.refusal,
         })
     }
-}
-
-pub(crate) fn grants(credential: &Value, scope: &str) -> bool {
-    items(&credential["scopes"]).iter().any(|own| own == scope || own == "admin")
 }
 
 /// Parses `ORG/PROJECT/ENV` or a full name.

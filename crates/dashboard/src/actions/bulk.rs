@@ -47,6 +47,7 @@ const fn filters(states: &'static [&'static str]) -> [Field; 11] {
 
 const PAGED: Action = Action { returns: Returns::JobsChanged, noun: "job", ..ACTION };
 const ON_MATCHES: Action = Action {
+    operation: "jobs.retry",
     request: "POST jobs:retry",
     body: r#"{"queue":$queue,"batch_id":$batch_id,$state,"group_id":$group_id,
         "singleton_key":$singleton_key,"text":$text,"created_after":$created_after,"created_before":$created_before,
@@ -82,6 +83,7 @@ pub(super) const ACTIONS: &[Action] = &[
         name: "cancel-matching",
         title: "Cancel matching jobs",
         explanation: "This cancels every job that matches all of the following, on any page of the list.",
+        operation: "jobs.cancel",
         request: "POST jobs:cancel",
         fields: &filters(&["pending", "queued", "ready", "waiting", "deferred", "blocked", "active"]),
         affects: Affects::Matches { end: Some("created_before") },
@@ -93,6 +95,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Retry flow",
         explanation: "This retries the flow's failed jobs and resumes its cancelled ones. Completed jobs do not \
                       run again.",
+        operation: "jobs.retry",
         request: "POST jobs:retry",
         body: r#"{"flow_id":$flow_id,"states":["failed","cancelled"],"page_token":$page_token}"#,
         done: "Retried or resumed",
@@ -102,6 +105,7 @@ pub(super) const ACTIONS: &[Action] = &[
         name: "cancel-flow",
         title: "Cancel flow",
         explanation: "This cancels the flow's queued and active jobs. Retrying the flow resumes them.",
+        operation: "jobs.cancel",
         request: "POST jobs:cancel",
         body: r#"{"flow_id":$flow_id,"states":["created","retry","active"],"page_token":$page_token}"#,
         done: "Cancelled",
@@ -112,6 +116,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Retry failed members",
         explanation: "If their failure cancelled the final job, it is resumed. A final job that has already run \
                       does not run again.",
+        operation: "jobBatches.retry",
         request: "POST jobBatches/$batch_id:retry",
         body: r#"{"page_token":$page_token}"#,
         fields: &[BATCH, PAGE_TOKEN],
@@ -126,6 +131,7 @@ pub(super) const ACTIONS: &[Action] = &[
         explanation: "This cancels the queued and active members, and also the final job. The batch then accepts \
                       no more jobs.",
         is_destructive: true,
+        operation: "jobBatches.cancel",
         request: "POST jobBatches/$batch_id:cancel",
         returns: Returns::Unused,
         fields: &[BATCH],

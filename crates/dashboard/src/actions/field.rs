@@ -57,6 +57,8 @@ pub(super) struct Field {
     is_required: bool,
     /// Whether it narrows what the action changes. It can be omitted, but not empty.
     pub(super) is_filter: bool,
+    /// Whether the API refuses null for it, so that the body omits an empty value.
+    refuses_null: bool,
     /// Whether the server computes it, so that no form has it.
     pub(super) is_derived: bool,
 }
@@ -78,7 +80,7 @@ impl Field {
     }
 
     pub(super) const fn filter(name: &'static str, label: &'static str) -> Self {
-        Self { is_filter: true, ..Self::given(name, label) }
+        Self { is_filter: true, ..Self::given(name, label).never_null() }
     }
 
     pub(super) const fn derived(name: &'static str) -> Self {
@@ -95,6 +97,7 @@ impl Field {
             is_input: true,
             is_required: false,
             is_filter: false,
+            refuses_null: false,
             is_derived: false,
         }
     }
@@ -109,6 +112,10 @@ impl Field {
 
     pub(super) const fn required(self) -> Self {
         Self { is_required: true, ..self }
+    }
+
+    pub(super) const fn never_null(self) -> Self {
+        Self { refuses_null: true, ..self }
     }
 
     pub(super) fn is_input(&self) -> bool {
@@ -220,10 +227,10 @@ pub(super) fn fill(
     Ok(filled)
 }
 
-/// Fills the template of a body, without the filters that were omitted: the API refuses a null one.
+/// Fills the template of a body, without its null members if the API would refuse one.
 pub(super) fn fill_body(template: &str, fields: &[Field], values: &Parameters) -> Result<String> {
     let body = fill(template, fields, values, Field::json)?;
-    if !fields.iter().any(|field| field.is_filter) {
+    if !fields.iter().any(|field| field.refuses_null) {
         return Ok(body);
     }
     let mut members: Map<String, Value> = parse(body.as_bytes())?;

@@ -52,6 +52,7 @@ const REDRIVE: Action = Action {
     name: "redrive",
     title: "Redrive dead letters",
     explanation: "They move to another queue with their IDs, and get a full set of attempts.",
+    operation: "deadLetters.redrive",
     request: "POST $resource:redrive",
     body: r#"{"destination":$destination,"end_time":$end_time}"#,
     fields: &[RESOURCE, END_TIME, REQUIRED_DESTINATION],
@@ -64,6 +65,7 @@ const REDRIVE_JOBS: Action = Action {
     name: "redrive-jobs",
     title: "Redrive queued jobs",
     explanation: "Each queued job is replaced by a new one in another queue, up to 100,000 at a time.",
+    operation: "jobQueues.redrive",
     request: "POST jobQueues/$queue:redrive",
     body: r#"{"destination":$destination,"limit":100000}"#,
     returns: Returns::JobsRedriven,
@@ -113,6 +115,7 @@ pub(super) const ACTIONS: &[Action] = &[
         name: "retry-failures",
         title: "Retry failures",
         explanation: "Each is delivered again. Dead letters that were moved here return to their source.",
+        operation: "failures.retry",
         request: "POST $resource/failures:retry",
         done: "Retried",
         ..ON_FAILURES
@@ -129,6 +132,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "replay-message",
         title: "Retry message",
+        operation: "deadLetters.replay",
         request: "POST $resource:replay",
         done: "Retried",
         ..ON_MESSAGE
@@ -136,6 +140,8 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "return-message",
         title: "Return message to its source",
+        needs_all_queues: true,
+        operation: "deadLetters.redrive",
         request: "POST $resource:redrive",
         kinds: &["queue"],
         done: "Returned",
@@ -152,6 +158,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "retry-job",
         title: "Retry job",
+        operation: "jobQueues.retry",
         request: "POST jobQueues/$queue:retry",
         done: "Retried",
         ..ON_JOB
@@ -161,6 +168,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Retry job from the start",
         explanation: "Its stored steps are deleted, so each runs again with a new idempotency key.",
         is_destructive: true,
+        operation: "jobQueues.retry",
         request: "POST jobQueues/$queue:retry",
         body: r#"{"jobs":[{"id":$id,"discard_steps":true}]}"#,
         done: "Retried",
@@ -171,6 +179,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Send signal",
         explanation: "The job keeps it until it waits for this name.",
         scopes: PUBLISH,
+        operation: "jobs.signal",
         request: "POST jobQueues/$queue/jobs/$id:signal",
         body: r#"{"name":$name,"data":$data}"#,
         returns: Returns::Unused,
@@ -188,6 +197,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Stop waiting",
         explanation: "A call times out. Unless it is detached, its unfinished jobs and their descendants are \
                       cancelled, which runs their on_failure tasks.",
+        operation: "jobs.wake",
         request: "POST jobQueues/$queue/jobs/$id:wake",
         body: r#"{"name":$name}"#,
         returns: Returns::Unused,
@@ -198,6 +208,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "resume-job",
         title: "Resume job",
+        operation: "jobQueues.resume",
         request: "POST jobQueues/$queue:resume",
         done: "Resumed",
         ..ON_JOB
@@ -205,6 +216,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "cancel-job",
         title: "Cancel job",
+        operation: "jobQueues.cancel",
         request: "POST jobQueues/$queue:cancel",
         done: "Cancelled",
         ..ON_JOB
@@ -214,6 +226,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Release job",
         explanation: "It returns to the queue without using an attempt, and its handler is aborted.",
         // Without a fence, the server reports the release to the job's worker.
+        operation: "jobQueues.release",
         request: "POST jobQueues/$queue:release",
         done: "Released",
         ..ON_JOB
@@ -221,6 +234,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "return-job",
         title: "Return job to its source",
+        operation: "jobQueues.redrive",
         request: "POST jobQueues/$queue:redrive",
         body: r#"{"ids":[$id]}"#,
         returns: Returns::JobsRedriven,
@@ -230,6 +244,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "run-job",
         title: "Run job now",
+        operation: "jobQueues.updateJobs",
         request: "POST jobQueues/$queue:update",
         body: r#"{"id":$id,"job":{"delay":"0s"}}"#,
         returns: Returns::JobsUpdated,

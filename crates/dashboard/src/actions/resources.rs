@@ -1,4 +1,4 @@
-//! The table of actions on queues, topics, groups, subscriptions, schedules, deployments and keys.
+//! The table of actions on queues, topics, groups, subscriptions, schedules and deployments.
 
 use millpond_api::words::Policy;
 
@@ -6,7 +6,6 @@ use super::field::{Field, Kind, PAYLOAD, QUEUE, RESOURCE, TIER_WEIGHTS};
 use super::outcome::Returns;
 use super::{ACTION, Action, Affects};
 
-const ADMIN: &[&str] = &["admin"];
 const NAME: Field = Field::input("id", "Name", "Letters, digits, _ and -.").of(Kind::Name).required();
 const SCHEDULE_KEY: Field = Field::given("key", "Key").of(Kind::Key);
 const SUBSCRIPTION: Field = Field::given("id", "Subscription");
@@ -18,7 +17,6 @@ const DEAD_LETTER_QUEUE: Field = Field::input(
 const FORCE_QUEUE: Field =
     Field::input("force", "Force", "Delete it even if it is in use, for example as a dead-letter queue.")
         .of(Kind::Flag);
-const SCOPES: &[&str] = &["events:read", "events:publish", "events:write", "admin"];
 
 const DELETE: Action = Action { is_destructive: true, affects: Affects::One, ..ACTION };
 const DELETE_WITH_CONTENTS: Action = Action {
@@ -32,6 +30,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "pause",
         title: "Pause",
+        operation: "queues.pause",
         request: "POST $resource:pause",
         fields: &[RESOURCE],
         kinds: &["queue", "group"],
@@ -41,6 +40,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "resume",
         title: "Resume",
+        operation: "queues.resume",
         request: "POST $resource:resume",
         fields: &[RESOURCE],
         kinds: &["queue", "group"],
@@ -253,6 +253,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "pause-schedule",
         title: "Pause schedule",
+        operation: "jobQueues.pauseSchedule",
         request: "POST jobQueues/$queue:pauseSchedule",
         body: r#"{"key":$key}"#,
         returns: Returns::Unused,
@@ -263,6 +264,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "resume-schedule",
         title: "Resume schedule",
+        operation: "jobQueues.resumeSchedule",
         request: "POST jobQueues/$queue:resumeSchedule",
         body: r#"{"key":$key}"#,
         returns: Returns::Unused,
@@ -292,44 +294,6 @@ pub(super) const ACTIONS: &[Action] = &[
         affects: Affects::Triggers,
         noun: "trigger",
         done: "Stopped the deployment",
-        ..DELETE
-    },
-    Action {
-        name: "create-key",
-        title: "Create access key",
-        scopes: ADMIN,
-        request: "POST /v1/keys",
-        body: r#"{"display_name":$display_name,"scopes":$scopes,"parent":$parent,"ttl":$ttl,"rate_limit":$rate_limit}"#,
-        fields: &[
-            Field::input("display_name", "Description", "Who or what uses it."),
-            Field::input(
-                "scopes",
-                "Scopes",
-                "The dashboard needs events:read. Only admin implies the others.",
-            )
-            .among(Kind::Checkboxes, SCOPES)
-            .required(),
-            Field::input(
-                "parent",
-                "Parent",
-                "ORG/PROJECT/ENV, ORG/PROJECT, ORG, their full names, or * for the whole server.",
-            )
-            .of(Kind::Parent)
-            .required(),
-            Field::input("ttl", "Lifetime", "Such as 90d. By default, it never expires."),
-            Field::input("rate_limit", "Rate limit", "Requests per second.").of(Kind::Number),
-        ],
-        ..ACTION
-    },
-    Action {
-        name: "revoke-key",
-        title: "Revoke access key",
-        explanation: "Requests with this key are refused immediately. A copy in another region stays valid.",
-        scopes: ADMIN,
-        request: "POST /v1/keys/$id:revoke",
-        fields: &[Field::given("id", "Key")],
-        noun: "key",
-        done: "Revoked the key",
         ..DELETE
     },
 ];

@@ -45,6 +45,8 @@ pub(super) async fn fit(
         }
     }
     match action.in_ordinary_queue {
+        // Such a key must name the destination of messages.
+        Some(ordinary) if action.name == "redrive" && visit.has_queue_patterns() => Ok(ordinary),
         Some(ordinary) if !holds_moved_dead_letters(visit, resource_of(values)?).await? => Ok(ordinary),
         _ => Ok(action),
     }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::api::with_query;
 use crate::chart::{Chart, Series, Unit};
+use crate::credential::role_lacks;
 use crate::error::{Error, Result};
 use crate::format::now;
 use crate::job::abandoned;
@@ -66,7 +67,7 @@ pub(super) async fn load(visit: &Visit, summary: &Summary) -> Result<Value> {
     if summary.jobs.as_ref().is_some_and(|jobs| jobs.spec.policy == Policy::KeyStrictFifo) {
         let blocked: BlockedKeyList = api.get_as(&format!("jobQueues/{id}/blockedKeys?page_size=50")).await?;
         data["blocked"] = json!(blocked);
-    } else if summary.kind == "queue" {
+    } else if summary.kind == "queue" && !role_lacks(&visit.credential, "app.batches.list") {
         data["batches"] = api.get(&format!("app/batches?queue={id}&page_size=10")).await?["batches"].take();
     }
     Ok(data)

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::flow::Flow;
 use super::stream;
 use crate::actions::EDITED_BYTES_MAX;
-use crate::error::{Result, optional};
+use crate::error::{Result, optional, visible};
 use crate::job::{abandoned, describe, describe_member, status_of};
 use crate::json::for_template;
 use crate::payload::{Payload, Shown};
@@ -50,8 +50,12 @@ pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value>
     if item.worker.is_some() {
         data["abandoned"] = json!(abandoned(&visit.api, queue).await?);
     }
+    if let Some(batch) = item.batch_id.filter(|_| visit.has_queue_patterns()) {
+        data["is_batch_hidden"] =
+            visible(visit.api.get(&format!("jobBatches/{batch}")).await)?.is_none().into();
+    }
     let flow = match item.flow_id {
-        Some(flow) => optional(Flow::load(visit, &flow.to_string()).await)?,
+        Some(flow) => visible(Flow::load(visit, &flow.to_string()).await)?,
         None => None,
     };
     if let Some(flow) = &flow {
@@ -104,7 +108,7 @@ fn without_stack(output: &str, job: &Job) -> Option<String> {
 }
 
 async fn relatives(visit: &Visit, path: &str, flow: Option<&Flow>) -> Result<Value> {
-    let listed = optional(visit.api.get_as::<JobReferences>(path).await)?;
+    let listed = visible(visit.api.get_as::<JobReferences>(path).await)?;
     let all = listed.map(|listed| listed.jobs).unwrap_or_default();
     // Only the flow has the fields from which a job's status is derived.
     let with_status =

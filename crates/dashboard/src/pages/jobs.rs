@@ -59,7 +59,12 @@ pub(super) async fn load(visit: &Visit, queue: &str, batch: Option<Uuid>) -> Res
     body["page_token"] = given("page_token").into();
     match visit.api.find_jobs(body).await {
         // A mistyped filter is shown in its form, where it can be corrected.
-        Err(error) if matches!(&*error.code, "queue_not_found" | "unsuited_resource" | "invalid_field") => {
+        Err(error)
+            if matches!(
+                &*error.code,
+                "credential_scope" | "queue_not_found" | "unsuited_resource" | "invalid_field"
+            ) =>
+        {
             data["error"] = json!(error);
             return Ok(data);
         }

@@ -46,6 +46,7 @@ pub(super) async fn download(visit: &Visit, resource: Resource<'_>, message: &st
 
 /// `part` is `data` or `output`.
 pub(super) async fn download_job(visit: &Visit, queue: &str, job: &str, part: &str) -> Result<Response> {
+    visit.require_payloads()?;
     let item: Job = visit.api.get_as(&format!("jobQueues/{queue}/jobs/{}", id("job", job)?)).await?;
     let content = if part == "data" { Some(item.data) } else { item.output };
     let content = content.ok_or_else(|| Error::not_found(format!("job {job} has no {part}")))?;

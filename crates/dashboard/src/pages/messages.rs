@@ -26,6 +26,9 @@ pub(super) async fn load(visit: &Visit, summary: &Summary) -> Result<Value> {
         state => return Err(Error::invalid(format!("state is {state:?}, expected {}", states.join(", ")))),
     };
     let search = visit.query.get("search").trim().to_lowercase();
+    if !search.is_empty() {
+        visit.require_payloads()?;
+    }
     let (mut scan, mut token) = (Scan::new(&search), visit.query.get("page_token").to_owned());
     for _ in 0..if search.is_empty() { 1 } else { SCAN_PAGES_MAX } {
         token = scan.read(visit, &summary.path, state, &token).await?;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::messages::Scan;
 use crate::api::with_query;
-use crate::error::{Result, optional};
+use crate::error::{Result, optional, visible};
 use crate::job::describe_list;
 use crate::json::{count, items, text};
 use crate::render::page;
@@ -30,7 +30,7 @@ pub(super) async fn serve(visit: &Visit) -> Result<Response> {
         return page(visit, "search", data);
     }
     if wanted.starts_with("msg_") && id("q", wanted).is_ok() {
-        if let Some(holder) = optional(visit.api.get(&format!("messages/{wanted}:locate")).await)? {
+        if let Some(holder) = visible(visit.api.get(&format!("messages/{wanted}:locate")).await)? {
             return open(&format!("{}/messages/{wanted}", text(&holder["path"])));
         }
         data["is_id"] = true.into();
@@ -44,11 +44,14 @@ pub(super) async fn serve(visit: &Visit) -> Result<Response> {
         }
         data["by_id"] = describe_list(found)?;
     }
-    data["by_text"] = describe_list(jobs(visit, json!({ "text": wanted, "include_counts": true })).await?)?;
     data["by_key"] = describe_list(jobs(visit, json!({ "singleton_key": wanted })).await?)?;
     data["queues"] =
         visit.api.get(&with_query(&format!("overview?page_size={SHOWN}"), &[("search", wanted)])).await?;
-    data["messages"] = messages(visit, &wanted.to_lowercase()).await?;
+    if !visit.hides_payloads() {
+        data["by_text"] =
+            describe_list(jobs(visit, json!({ "text": wanted, "include_counts": true })).await?)?;
+        data["messages"] = messages(visit, &wanted.to_lowercase()).await?;
+    }
     page(visit, "search", data)
 }
 
@@ -60,12 +63,12 @@ async fn jobs(visit: &Visit, mut filter: Value) -> Result<JobList> {
 
 async fn is_flow(visit: &Visit, id: &str) -> Result<bool> {
     let flow = visit.api.get_as::<JobFlowStatus>(&format!("jobFlows/{id}")).await;
-    Ok(optional(flow)?.is_some())
+    Ok(visible(flow)?.is_some())
 }
 
 async fn is_batch(visit: &Visit, id: &str) -> Result<bool> {
     let batch = visit.api.get_as::<JobBatch>(&format!("jobBatches/{id}")).await;
-    Ok(optional(batch)?.is_some())
+    Ok(visible(batch)?.is_some())
 }
 
 async fn messages(visit: &Visit, search: &str) -> Result<Value> {

@@ -6,6 +6,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use crate::json::indent;
+use crate::payload::hidden_label;
 
 /// The most characters of a result or an error that a row shows.
 const TEXT_CHARS_MAX: usize = 2_000;
@@ -96,7 +97,7 @@ fn shortened(text: &str) -> String {
 }
 
 pub(super) fn result_text(result: &Json) -> String {
-    indent(&shortened(result.text()))
+    hidden_label(result.text().as_bytes()).map_or_else(|| indent(&shortened(result.text())), str::to_owned)
 }
 
 /// Returns an error's summary, followed by its stack. The summary of one without a message is its JSON.
@@ -104,7 +105,7 @@ pub(super) fn error_text(error: &Json) -> String {
     let fields: Value = serde_json::from_str(error.text()).unwrap_or_default();
     let summary = match (fields["name"].as_str(), fields["message"].as_str()) {
         (Some(name), Some(message)) => &format!("{name}: {message}"),
-        (_, message) => message.unwrap_or(error.text()),
+        (_, message) => message.or(hidden_label(error.text().as_bytes())).unwrap_or(error.text()),
     };
     match fields["stack"].as_str() {
         Some(stack) if stack.starts_with(summary) => shortened(stack),

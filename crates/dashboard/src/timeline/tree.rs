@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::row::{Branch, Kind, Row, error_text, result_text};
 use super::steps;
 use crate::api::{Api, with_query};
-use crate::error::{Result, optional};
+use crate::error::{Result, visible};
 use crate::format::counted;
 use crate::job::status_of;
 
@@ -79,7 +79,7 @@ fn child_row(child: &JobChild, has_siblings: bool) -> Row {
 impl Reader<'_> {
     async fn get<T: serde::de::DeserializeOwned>(&mut self, path: &str) -> Result<Option<T>> {
         self.requests += 1;
-        optional(self.api.get_as(path).await)
+        visible(self.api.get_as(path).await)
     }
 
     async fn below(&mut self, row: &mut Row) -> Result<Vec<Row>> {
