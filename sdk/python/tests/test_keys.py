@@ -119,6 +119,7 @@ def test_tasks_run_on_a_sender_key_a_send_only_role_and_a_worker_key(secured, da
 def test_a_key_that_is_too_narrow_fails_only_what_it_does_not_allow(secured, web, worker, logged):
     process = worker("--processes", "1")
     job = web.double.enqueue(1)
+    assert web.app.find_job(job.id).id == job.id
     payroll = web.app.job_queue("payroll")
     for call in (payroll.send, payroll.job(job.id).result, lambda: web.double.using(dead_letter="payroll").enqueue(1)):
         with refused("payroll"):

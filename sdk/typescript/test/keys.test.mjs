@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { after, afterEach, before, describe, test } from 'node:test'
 import { Millpond } from 'millpond'
 import { Millpond as EdgeMillpond } from 'millpond/edge'
+import { PgBoss } from 'millpond/pg-boss'
 import pg from 'pg'
 
 import { collect } from './support/client.mjs'
@@ -179,6 +180,29 @@ describe('narrow keys', { timeout: DEADLINE_MS }, () => {
     for (const name of ['payroll', 'shop-missing', 'shop-double']) app.task(name)
     await inTransaction(publish)
     assert.equal((await collect(news.findJobs())).length, 2)
+  })
+
+  test('a publish in a transaction fails if the key hides every queue, but not if there is none', async (t) => {
+    const apiKey = await server.createKey({ role: 'worker', queues: ['absent-*'] })
+    const boss = await new PgBoss({ url: server.url, apiKey, schema: 'default' }).start()
+    t.after(() => boss.stop())
+    const refusal = { ...REFUSED, message: /to publish with db.*absent-\*/ }
+    const publish = (app) => inTransaction((options) => app.publish('sold', 1, options))
+    await assert.rejects(publish(await connect({ role: 'worker', queues: ['absent-*'] })), refusal)
+    const executeSql = (text, values) => db.query(text, values)
+    await assert.rejects(boss.publish('sold', {}, { db: { executeSql } }), { message: refusal.message })
+
+    const environment = 'orgs/default/projects/default/envs/empty'
+    const admin = await connect({ scopes: ['admin'], queues: undefined, parent: '*' }, Millpond, { environment })
+    await admin.ensureEnvironment()
+    assert.deepEqual(await publish(admin), [])
+  })
+
+  test('a sender finds a job of its queues by ID', async () => {
+    const app = await connect({ role: 'sender' })
+    const { id } = await app.task('shop-double').enqueue(1)
+    assert.equal(await (await app.findJob(id)).result(), 2)
+    assert.equal(await (await connect({ role: 'sender', queues: ['absent-*'] })).findJob(id), undefined)
   })
 
   test('a send-only role can read no table or view, and call only the functions that send', async () => {

@@ -210,7 +210,7 @@ test('a transaction sends many jobs, flows and events, also to a queue that was 
       ).length,
       1001
     )
-    assert.deepEqual(await publish(session, 'paid', 1, { db }), [])
+    assert.deepEqual(await publish(session, { event: 'paid', taskNames: [] }, 1, { db }), [])
     return sendFlow(session, steps, { db })
   })
   assert.equal((await queue.get()).status.totalCount, 1004)
@@ -253,7 +253,7 @@ test("send middleware changes every kind of send, and never the caller's objects
     await queue.send(data, { ...options, db })
     await queue.sendAll([{ ...options, data }], { db })
     await sendFlow(own, [{ ...options, data, ref: 'a', queue: queue.name }], { db })
-    await publish(own, queue.name, data, { ...options, db })
+    await publish(own, { event: queue.name, taskNames: [] }, data, { ...options, db })
     await assert.rejects(queue.send({ refused: true }, { ...options, db }), /refused/)
   }
   await sendEach(undefined)

@@ -17,7 +17,7 @@ const PARTIAL_POLLS_MAX = 3
 /** A younger poll is not cancelled, because its response may be on its way. */
 const CANCEL_AFTER_MS = 250
 /** The statuses that one job, or the number of jobs, can cause for a whole request. */
-const DIVISIBLE = [400, 403, 413]
+const DIVISIBLE = [400, 413]
 
 interface Viewer {
   cursor: Cursor

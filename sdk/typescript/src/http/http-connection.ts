@@ -64,6 +64,8 @@ export interface RequestOptions {
   untraced?: boolean
   /** Resolves with the response body as a `Buffer`, unparsed. */
   raw?: boolean
+  /** Whether the path is directly below `/v1`, whatever the environment. */
+  serverWide?: boolean
 }
 
 /** What another thread needs to send requests as the connection does, and where its failures are reported. */
@@ -159,7 +161,7 @@ export class HttpConnection implements Connection {
   }
 
   request<T>(method: Method, path: string, options: RequestOptions = {}): Promise<T> {
-    return this.call(method, this.prefix + path, options)
+    return this.call(method, (options.serverWide ? this.#root : this.prefix) + path, options)
   }
 
   download(dataUrl: string, signal?: AbortSignal): Promise<Buffer> {

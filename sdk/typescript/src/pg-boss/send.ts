@@ -6,6 +6,7 @@ import { newJobId } from '../base/ids.js'
 import { createdIds } from '../send/batching.js'
 import { postJobs } from '../send/traced.js'
 import { withCarrier } from '../tracing/carrier.js'
+import { checkListsEveryQueue } from '../transactions/any-queue.js'
 import { knownDatabases } from '../transactions/database-id.js'
 import { statementChunks } from '../transactions/sql.js'
 import type * as wire from '../wire/generated.js'
@@ -130,6 +131,7 @@ export async function publish(
     const page = await session.connection.request<wire.JobQueueList>('GET', '/jobQueues', {
       query: { page_size: 1 }
     })
+    if (page.job_queues.length === 0) await checkListsEveryQueue(session.connection)
     const body = { event, job: withCarrier(job, await carrierForSql(session, options.db, carrier)) }
     for (const queue of page.job_queues) {
       knownDatabases(session.connection).update(queue)

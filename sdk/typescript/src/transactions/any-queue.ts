@@ -12,8 +12,9 @@ export async function queueForEvent(
   transaction: Transaction,
   taskNames: Iterable<string>
 ): Promise<string | undefined> {
+  let listed: string | undefined
   try {
-    return await firstListed(connection)
+    listed = await firstListed(connection)
   } catch (error) {
     if (!hasCode(error, 'credential_scope')) throw error
     for (const name of taskNames) {
@@ -22,6 +23,22 @@ export async function queueForEvent(
     const message = `to publish with db, declare a task whose queue exists and that this key can read: ${error.message}`
     throw new MillpondError(error.code, message, { ...error })
   }
+  if (listed === undefined) await checkListsEveryQueue(connection)
+  return listed
+}
+
+/** Rejects a key with queue patterns, whose empty list of queues does not show that an event has no subscribers. */
+export async function checkListsEveryQueue(connection: Connection): Promise<void> {
+  const reading = connection.request<{ queues?: string[] }>('GET', '/credential', { serverWide: true })
+  const credential = await reading.catch((error: unknown) => {
+    // A 0.1.0 server has neither this route nor such keys.
+    if (error instanceof MillpondError && error.status === 404) return undefined
+    throw error
+  })
+  const queues = credential?.queues
+  if (!queues) return
+  const message = `to publish with db, create a job queue that this key can read: it is limited to ${queues.join(', ')}`
+  throw new MillpondError('credential_scope', message, { status: 403 })
 }
 
 /** Returns undefined if there is no queue. */

@@ -130,7 +130,7 @@ class _SharedPolls:
                 self.add(waiter)
 
     def _fail(self, group: list[_Waiter], wait: float, error: Exception) -> None:
-        if isinstance(error, MillpondError) and error.status in (400, 403, 413) and len(group) > 1:
+        if isinstance(error, MillpondError) and error.status in (400, 413) and len(group) > 1:
             # One viewer's queue, ID or cursor must not fail the others.
             self._start(group[::2], wait)
             self._start(group[1::2], wait)
