@@ -1,5 +1,7 @@
 //! Scopes, the resources that a credential is bound to, and the access key resource.
 
+mod grant;
+
 use std::fmt;
 use std::time::Duration;
 
@@ -8,17 +10,32 @@ use serde::Serialize;
 use crate::input_error::{Fault, InputError};
 use crate::limits::{ACCESS_KEY_TTL_MAX, DISPLAY_NAME_BYTES_MAX, RATE_LIMIT_MAX};
 use crate::name::{EnvironmentName, check_id};
-use crate::reader::Node;
+use crate::reader::{Node, Object};
 use crate::response::Time;
+pub use grant::{Allowance, Grant, Role};
 
 /// The fields of a request for a new key.
-pub(crate) const KEY_NAMES: &[&str] =
-    &["scopes", "parent", "display_name", "ttl", "expire_time", "rate_limit"];
+pub(crate) const KEY_NAMES: &[&str] = &[
+    "scopes",
+    "role",
+    "queues",
+    "allow",
+    "no_payloads",
+    "parent",
+    "display_name",
+    "ttl",
+    "expire_time",
+    "rate_limit",
+];
 /// The fields of a [`KeyCopy`].
 pub(crate) const COPY_NAMES: &[&str] = &[
     "key_id",
     "sha256",
     "scopes",
+    "role",
+    "queues",
+    "allow",
+    "no_payloads",
     "parent",
     "display_name",
     "create_time",
@@ -121,6 +138,8 @@ impl fmt::Display for Parent {
 pub struct KeyRequest {
     /// Its scopes, sorted and distinct.
     pub scopes: Vec<Scope>,
+    /// Its role and limits, if it has no scopes.
+    pub grant: Option<Grant>,
     /// What it is bound to. Default: the environment that the caller's short paths address.
     pub parent: Option<Parent>,
     /// A human-readable description.
@@ -136,9 +155,7 @@ impl KeyRequest {
     pub fn parse(body: &[u8], now: i64) -> Result<Self, InputError> {
         let root = Node::optional_root(body)?;
         let mut object = root.object(KEY_NAMES)?;
-        let scopes = object.require("scopes")?;
-        let scopes = scopes.list(1..=Scope::ALL.len())?.map(|node| node.word(&Scope::ALL));
-        let mut scopes = scopes.collect::<Result<Vec<_>, _>>()?;
+        let (mut scopes, grant) = read_rights(&mut object)?;
         scopes.sort_unstable();
         scopes.dedup();
         let ttl = object.optional("ttl", |node| node.duration(KEY_TTL_MIN..=ACCESS_KEY_TTL_MAX))?;
@@ -152,12 +169,26 @@ impl KeyRequest {
             object.optional("display_name", |node| node.string_of(0..=DISPLAY_NAME_BYTES_MAX))?;
         Ok(Self {
             scopes,
+            grant,
             parent: object.optional("parent", |node| Parent::parse("parent", &node.string()?))?,
             display_name: display_name.unwrap_or_default(),
             expire_time: expire_time.or(ttl.map(after)),
             rate_limit: object.optional("rate_limit", |node| node.integer(1..=RATE_LIMIT_MAX))?,
         })
     }
+}
+
+/// Reads either a key's scopes or its grant.
+fn read_rights(object: &mut Object<'_, '_>) -> Result<(Vec<Scope>, Option<Grant>), InputError> {
+    if let Some(grant) = Grant::read(object)? {
+        object.optional("scopes", |node| {
+            node.list(0..=0).map(drop).map_err(|_| node.refuse(Fault::new("either scopes or role")))
+        })?;
+        return Ok((Vec::new(), Some(grant)));
+    }
+    let scopes = object.require("scopes")?;
+    let scopes = scopes.list(1..=Scope::ALL.len())?.map(|node| node.word(&Scope::ALL));
+    Ok((scopes.collect::<Result<_, _>>()?, None))
 }
 
 /// An access key as it is copied between regions.
@@ -169,6 +200,9 @@ pub struct KeyCopy {
     pub sha256: String,
     /// The names of its scopes.
     pub scopes: Vec<String>,
+    /// Its role and limits, if it has no scopes.
+    #[serde(flatten)]
+    pub grant: Option<Grant>,
     /// What it is bound to.
     pub parent: String,
     /// A human-readable description.
@@ -191,14 +225,12 @@ impl KeyCopy {
     pub fn parse(body: &[u8]) -> Result<Self, InputError> {
         let root = Node::optional_root(body)?;
         let mut object = root.object(COPY_NAMES)?;
-        let scopes = object.require("scopes")?;
-        let scopes =
-            scopes.list(1..=Scope::ALL.len())?.map(|node| Ok(node.word(&Scope::ALL)?.name().to_owned()));
-        let scopes = scopes.collect::<Result<_, InputError>>()?;
+        let (scopes, grant) = read_rights(&mut object)?;
         Ok(Self {
             key_id: hexadecimal("key_id", &object.require("key_id")?.string()?, "key_", 16)?,
             sha256: hexadecimal("sha256", &object.require("sha256")?.string()?, "", 64)?,
-            scopes,
+            scopes: scopes.iter().map(|scope| scope.name().to_owned()).collect(),
+            grant,
             parent: Parent::parse("parent", &object.require("parent")?.string()?)?.0,
             display_name: object.require("display_name")?.string_of(0..=DISPLAY_NAME_BYTES_MAX)?,
             create_time: Time(object.require("create_time")?.time()?),
@@ -232,6 +264,9 @@ pub struct Key {
     pub parent: String,
     /// The names of its scopes.
     pub scopes: Vec<String>,
+    /// Its role and limits, if it has no scopes.
+    #[serde(flatten)]
+    pub grant: Option<Grant>,
     /// `active`, `expired` or `revoked`.
     pub state: &'static str,
     /// The maximum number of requests per second.

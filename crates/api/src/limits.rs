@@ -167,6 +167,8 @@ pub const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The maximum number of active access keys.
 pub const ACCESS_KEYS_MAX: usize = 10_000;
+/// The maximum number of queue patterns of a key.
+pub const KEY_QUEUES_MAX: usize = 100;
 /// The maximum lifetime of an access key that expires.
 pub const ACCESS_KEY_TTL_MAX: Duration = Duration::from_secs(3_650 * 86_400);
 /// The highest rate limit of an access key, in requests per second.

@@ -16,6 +16,7 @@ use crate::change::RowKey;
 use crate::command::{Command, WaiterId};
 use crate::outcome::{Outcome, Rejection};
 use crate::queue::Send;
+use crate::reach::Reach;
 use crate::stamp::Stamp;
 use crate::state::Core;
 use crate::topic::event::EventCommand;
@@ -133,7 +134,21 @@ impl Core {
             Command::Tick => Ok(self.tick(stamp)),
             Command::Undo(leases) => self.undo(leases, stamp),
             Command::UpdateQueue(update) => self.update_queue(update, stamp),
+            Command::Within(reach, command) => self.dispatch_within(reach, id, command, stamp),
         }
+    }
+
+    fn dispatch_within(
+        &mut self,
+        reach: &Reach,
+        id: WaiterId,
+        command: &Command,
+        stamp: &Stamp,
+    ) -> Step<Outcome> {
+        let outer = std::mem::replace(&mut self.reach, reach.clone());
+        let outcome = self.dispatch(id, command, stamp);
+        self.reach = outer;
+        outcome
     }
 
     fn dispatch_event(&mut self, command: &EventCommand, stamp: &Stamp) -> Step<Outcome> {

@@ -141,14 +141,24 @@ pub enum Command {
     Undo(Vec<LeaseRef>),
     /// Replaces a queue's policies and annotations.
     UpdateQueue(UpdateQueue),
+    /// Runs a command within some queues. Only [`crate::Reach::confine`] builds it.
+    Within(crate::Reach, Box<Command>),
 }
 
 impl Command {
+    /// Returns the command that [`Self::Within`] wraps, or else this one.
+    pub(crate) fn unconfined(&self) -> &Self {
+        if let Self::Within(_, command) = self { command } else { self }
+    }
+
     /// Returns whether it concerns jobs, workers, the app, alerts or evidence. Such a command runs as a task, after the
     /// work that earlier commands started.
     #[must_use]
     pub fn is_task(&self) -> bool {
-        matches!(self, Self::Alert(_) | Self::App(_) | Self::Evidence(_) | Self::Job(_) | Self::Worker(_))
+        matches!(
+            self.unconfined(),
+            Self::Alert(_) | Self::App(_) | Self::Evidence(_) | Self::Job(_) | Self::Worker(_)
+        )
     }
 
     /// Returns whether it can wait for other clients or for a page, and is cancelled when its caller leaves.
@@ -157,13 +167,13 @@ impl Command {
         matches!(self, Self::BeginUpload(_) | Self::Browse(_) | Self::Lease(_))
             || self.fetches_from().is_some()
             || self.watch().is_some()
-            || matches!(self, Self::Job(JobCommand::Follow(..) | JobCommand::Wait(..)))
+            || matches!(self.unconfined(), Self::Job(JobCommand::Follow(..) | JobCommand::Wait(..)))
     }
 
     /// Returns the outcome of a long poll that finds nothing, or `None` for another command.
     #[must_use]
     pub fn empty_outcome(&self) -> Option<Outcome> {
-        match self {
+        match self.unconfined() {
             Self::App(AppCommand::Lease(lease)) => {
                 Some(Outcome::App(AppOutcome::Leased(lease.version, None)))
             }
@@ -178,14 +188,14 @@ impl Command {
 
     /// Returns the queue from which it leases jobs or a batch.
     pub(crate) fn fetches_from(&self) -> Option<&str> {
-        match self {
+        match self.unconfined() {
             Self::Job(JobCommand::Fetch(queue, _)) => Some(queue),
             _ => self.batch_lease().map(|lease| &*lease.queue),
         }
     }
 
     pub(crate) fn watch(&self) -> Option<&Watch> {
-        if let Self::Worker(WorkerCommand::Watch(watch)) = self { Some(watch) } else { None }
+        if let Self::Worker(WorkerCommand::Watch(watch)) = self.unconfined() { Some(watch) } else { None }
     }
 
     pub(crate) fn batch_lease(&self) -> Option<&LeaseBatch> {

@@ -29,6 +29,7 @@ pub mod limits;
 pub mod outcome;
 pub mod planted;
 pub mod queue;
+mod reach;
 pub mod record;
 mod recount;
 pub mod remembered;
@@ -53,6 +54,7 @@ pub use job::{JobCommand, JobOutcome};
 pub use jump::ClockJump;
 pub use limits::CoreSettings;
 pub use outcome::{Effect, Outcome, Rejection};
+pub use reach::Reach;
 pub use stamp::Stamp;
 pub use state::{
     Core, Details, JobQueueReading, MemoryLimits, OpenState, QueueReading, ScanTicket, ScheduleReading,

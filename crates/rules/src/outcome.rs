@@ -350,6 +350,8 @@ pub enum Rejection {
     SubscriptionLimit(usize),
     /// No subscription has this ID.
     SubscriptionNotFound(Box<str>),
+    /// The command concerns this queue outside its reach, or cannot be confined to queues.
+    OutOfReach(Option<Box<str>>, crate::Reach),
     /// The store cannot keep records, which jobs, apps, alerts and subscriptions need.
     Unsupported,
     /// No stored version has this number.

@@ -34,6 +34,7 @@ impl Command {
             Self::Job(JobCommand::SettleEach(jobs)) => {
                 Self::Job(JobCommand::SettleEach(jobs.split_off(count)))
             }
+            Self::Within(reach, command) => Self::Within(reach.clone(), Box::new(command.split_off(count)?)),
             _ => unreachable!("only a command with independent items has to be split"),
         })
     }

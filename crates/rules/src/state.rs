@@ -87,6 +87,8 @@ pub struct Core {
     pub(crate) histories: Histories,
     /// Whether the store supports records.
     pub(crate) keeps_records: bool,
+    /// The reach of the command that is running.
+    pub(crate) reach: crate::Reach,
     pub(crate) rows: Rows,
     window_sizes: WindowSizes,
     /// The totals of all queues.

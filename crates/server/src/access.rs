@@ -4,7 +4,7 @@
 //!
 //! 1. a missing or invalid credential gets 401, whatever the path;
 //! 2. an environment outside the credential's parent gets 404, whether or not it exists;
-//! 3. a missing scope gets 403.
+//! 3. a missing scope or role, or a queue in the path that is not the key's, gets 403.
 //!
 //! No step consults the environment's contents, so a refused caller learns nothing about them. A server without
 //! any credential configured is open: every caller is [`Caller::anonymous`].
@@ -17,6 +17,7 @@ mod jwks;
 mod keys;
 mod oidc;
 mod rate;
+pub(crate) mod stored_rights;
 
 use std::sync::Arc;
 
@@ -36,7 +37,7 @@ use crate::http::extract::Environment;
 use crate::pushes::Pushes;
 pub use audit::AUDIT_TARGET;
 pub(crate) use audit::{Audit, audit_declaration};
-pub(crate) use caller::{CALLER, Caller, Kind, caller};
+pub(crate) use caller::{CALLER, Caller, Kind, caller, reach};
 use failures::{Attempt, FailureLimit};
 pub(crate) use keys::{Keyring, state_of};
 use oidc::Oidc;

@@ -23,13 +23,13 @@ mod text;
 
 use std::sync::Arc;
 
-use millpond_api::access::Parent;
 use millpond_api::response::Region;
 use millpond_runtime::EngineMetrics;
 use millpond_runtime::histogram::HistogramReading;
 use millpond_store::VacuumBlocker;
 use tokio::sync::Mutex;
 
+use crate::access::Caller;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::routes::router::ROUTER;
@@ -58,14 +58,16 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// Returns the series of the environments within `parent`, and those of the server if that is the parent.
-    pub(crate) async fn page(&self, app: &App, parent: &Parent) -> Result<String, ApiError> {
+    /// Returns the series of the environments or queues that a caller reaches, and those of the server if it
+    /// reaches all.
+    pub(crate) async fn page(&self, app: &App, caller: &Caller) -> Result<String, ApiError> {
+        let (parent, reach) = (&caller.parent, caller.reach.clone());
         let (most, mut monotonic_totals) = (self.queues_max, self.monotonic_totals.lock().await);
-        let queues = Queues::survey(&app.engine, parent, most, &mut monotonic_totals).await;
-        let details = Details::survey(&app.engine, queues.environments(), most).await;
+        let queues = Queues::survey(&app.engine, parent, &reach, most, &mut monotonic_totals).await;
+        let details = Details::survey(&app.engine, queues.environments(), &reach, most).await;
         let (engine, http, pushes) = (app.engine.clone(), Arc::clone(&self.http), app.pushes.clone());
         let cache = app.runtime_cache.as_ref().map(|cache| cache.read()).unwrap_or_default();
-        let regions = match app.regions.as_ref().filter(|_| parent.is_server()) {
+        let regions = match app.regions.as_ref().filter(|_| parent.is_server() && !reach.is_limited()) {
             Some(regions) => regions.list(app).await,
             None => Vec::new(),
         };
@@ -73,8 +75,11 @@ impl Metrics {
         // Formatting thousands of lines takes milliseconds, which would block an async worker.
         let written = tokio::task::spawn_blocking(move || {
             let mut text = Text::default();
-            queues.write(&mut text);
-            details.write(&mut text);
+            queues.write(&reach, &mut text);
+            details.write(&reach, &mut text);
+            if reach.is_limited() {
+                return text.finish();
+            }
             pushes::write(pushes.as_deref(), &parent, most, engine.now(), &mut text);
             if parent.is_server() {
                 text.begin(&names::BUILD_INFO);

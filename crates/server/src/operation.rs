@@ -5,11 +5,13 @@
 pub(crate) mod entry;
 pub(crate) mod errors;
 mod permission;
+mod role_rule;
 
 use axum::http::Method;
 
 pub(crate) use entry::{Entry, JSON};
 pub(crate) use permission::Permission;
+pub(crate) use role_rule::RoleRule;
 
 /// One method on one path. `H` is the handler, which only `routes` knows.
 pub(crate) struct Operation<H> {
@@ -20,6 +22,7 @@ pub(crate) struct Operation<H> {
     /// The `verb` label in metrics. Rows that share a label are logged under the path of the first.
     pub(crate) label: &'static str,
     pub(crate) permission: Permission,
+    pub(crate) roles: RoleRule,
     pub(crate) push_token: PushToken,
     pub(crate) handler: H,
     /// The OpenAPI entry, filled in by the builder methods in `entry`.

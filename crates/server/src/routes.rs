@@ -4,6 +4,7 @@ pub(crate) mod combined;
 pub(crate) mod convert;
 pub(crate) mod envelope;
 pub(crate) mod handlers;
+pub(crate) mod hiding;
 pub(crate) mod in_place;
 pub(crate) mod incoming;
 pub(crate) mod operations;

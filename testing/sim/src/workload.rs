@@ -343,6 +343,7 @@ pub fn predict(auditor: &mut Auditor, answered: &Answered<'_>) -> Verdict {
         | Command::Evidence(_)
         | Command::Job(_)
         | Command::RepeatLease(_)
+        | Command::Within(..)
         | Command::Worker(_) => unreachable!("these commands have simulations of their own"),
     }
 }

@@ -3,11 +3,14 @@
 use serde_json::{Value, json};
 
 use super::queues::next_page_token;
-use crate::access::{COPY_NAMES, KEY_NAMES, KEY_TTL_MIN, Scope};
+use crate::access::{Allowance, COPY_NAMES, KEY_NAMES, KEY_TTL_MIN, Role, Scope};
 use crate::json_schema::{
-    about, answer, answer_with, boolean, component, duration_in, input, integer, list, text, time, words,
+    about, answer, answer_with, array, boolean, component, duration_in, input, integer, list, text, time,
+    words,
 };
-use crate::limits::{ACCESS_KEY_TTL_MAX, DISPLAY_NAME_BYTES_MAX, RATE_LIMIT_MAX};
+use crate::limits::{
+    ACCESS_KEY_TTL_MAX, DISPLAY_NAME_BYTES_MAX, KEY_QUEUES_MAX, RATE_LIMIT_MAX, TOPIC_ID_BYTES_MAX,
+};
 
 pub(super) fn all() -> Vec<(&'static str, Value)> {
     let page = |field, of| {
@@ -26,8 +29,24 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
     ]
 }
 
-fn scopes() -> Value {
-    list(words(Scope::ALL.map(|(name, _)| name)), 1..=Scope::ALL.len())
+fn scopes(least: usize) -> Value {
+    list(words(Scope::ALL.map(|(name, _)| name)), least..=Scope::ALL.len())
+}
+
+fn grant() -> [(&'static str, Value); 4] {
+    let pattern = json!({
+        "type": "string",
+        "pattern": "^[A-Za-z0-9_.~-]*[A-Za-z0-9_.~*-]$",
+        "maxLength": TOPIC_ID_BYTES_MAX,
+        "examples": ["ocr-*"],
+    });
+    let allow = list(words(Allowance::ALL.map(|(name, _)| name)), 0..=Allowance::ALL.len());
+    [
+        ("role", about(words(Role::ALL.map(|(name, _)| name)), "A key has either a role or scopes.")),
+        ("queues", about(list(pattern, 1..=KEY_QUEUES_MAX), "Limits a role to these queues. Default: all.")),
+        ("allow", about(allow, "The optional rights of a sender.")),
+        ("no_payloads", about(boolean(), "Hides the application's data from any role but `worker`.")),
+    ]
 }
 
 fn parent() -> Value {
@@ -53,7 +72,12 @@ fn credential() -> Value {
         ("scopes", json!({ "type": "array", "items": words(Scope::ALL.map(|(name, _)| name)) })),
         ("environment", about(string(), "The full name of the environment that short paths address.")),
     ];
-    answer_with(always, vec![("id", about(string(), "The credential's name in the audit log."))])
+    let mut sometimes = vec![
+        ("id", about(string(), "The credential's name in the audit log.")),
+        ("operations", about(array(string()), "The IDs of the operations that a key with a role may call.")),
+    ];
+    sometimes.extend(grant());
+    answer_with(always, sometimes)
 }
 
 fn key() -> Value {
@@ -63,16 +87,17 @@ fn key() -> Value {
         ("key_id", string()),
         ("display_name", string()),
         ("parent", parent()),
-        ("scopes", scopes()),
+        ("scopes", scopes(0)),
         ("state", words(["active", "expired", "revoked"])),
         ("create_time", time()),
     ];
-    let sometimes = vec![
+    let mut sometimes = vec![
         ("rate_limit", rate_limit()),
         ("expire_time", time()),
         ("revoke_time", time()),
         ("secret", about(string(), "The bearer token. Only the response that creates the key has it.")),
     ];
+    sometimes.extend(grant());
     answer_with(always, sometimes)
 }
 
@@ -84,25 +109,30 @@ fn key_copy() -> Value {
     let must = vec![
         ("key_id", hexadecimal("key_", 16)),
         ("sha256", about(hexadecimal("", 64), "The hash of the secret.")),
-        ("scopes", scopes()),
+        ("scopes", scopes(0)),
         ("parent", parent()),
         ("display_name", text(0..=DISPLAY_NAME_BYTES_MAX)),
         ("create_time", time()),
     ];
-    input(
-        COPY_NAMES,
-        must,
-        vec![("expire_time", time()), ("revoke_time", time()), ("rate_limit", rate_limit())],
-    )
+    let mut may = vec![("expire_time", time()), ("revoke_time", time()), ("rate_limit", rate_limit())];
+    may.extend(grant());
+    input(COPY_NAMES, must, may)
 }
 
 fn key_input() -> Value {
+    let [role, queues, allow, no_payloads] = grant();
     let may = vec![
+        allow,
+        no_payloads,
         ("parent", parent()),
         ("display_name", text(0..=DISPLAY_NAME_BYTES_MAX)),
         ("ttl", duration_in(KEY_TTL_MIN..=ACCESS_KEY_TTL_MAX)),
         ("expire_time", about(time(), "A future time. Conflicts with `ttl`.")),
         ("rate_limit", rate_limit()),
     ];
-    input(KEY_NAMES, vec![("scopes", scopes())], may)
+    // These cannot be null, but only one of the first two is required.
+    let mut schema = input(KEY_NAMES, vec![("scopes", scopes(1)), role, queues], may);
+    schema["required"] = json!([]);
+    schema["oneOf"] = json!([{ "required": ["scopes"] }, { "required": ["role"] }]);
+    schema
 }

@@ -221,10 +221,11 @@ fn places(schema: &Value, path: &str, visit: &mut impl FnMut(&str, &Value)) {
 }
 
 /// Applies the cross-field rules that a sample does not follow: a time range is ordered and excludes message
-/// IDs, and a send goes to a topic or a queue but not both.
+/// IDs, a key with scopes has no role, and a send goes to a topic or a queue but not both.
 fn make_consistent(body: &mut Value) {
-    if body.get("scopes").is_some() {
-        body["expire_time"] = Value::Null;
+    if let Some(key) = body.as_object_mut().filter(|fields| fields.contains_key("scopes")) {
+        key.insert("expire_time".to_owned(), Value::Null);
+        key.retain(|name, _| !["role", "queues", "allow", "no_payloads"].contains(&name.as_str()));
     }
     if let Some(send) = body.pointer_mut("/sends/0") {
         send["queue"] = Value::Null;
@@ -275,6 +276,9 @@ fn conforming_bodies_are_accepted() {
                     &resolve(&components[&name.replace("Settle", "LeaseId")], &components),
                     false
                 )]);
+            }
+            if name == "KeyInput" && !whole {
+                body["role"] = json!("viewer");
             }
             make_consistent(&mut body);
             let read = parse(body.to_string().as_bytes());

@@ -66,6 +66,8 @@ fn a_key_with_a_role_is_created_listed_and_confined() {
     server.run(&["job-queue", "create", "ocr-a"]).done();
     let id = run_with(&server, secret, &["job", "send", "ocr-a", "1"]).done().trim().to_owned();
     assert!(run_with(&server, secret, &["job", "show", "ocr-a", &id]).done().contains("$hidden"));
+    server.run(&["job", "complete", "ocr-a", &id, "--include-queued", "--output", "3"]).done();
+    assert!(run_with(&server, secret, &["job", "follow", &id, "--json"]).done().contains("$hidden"));
     assert!(run_with(&server, secret, &["job", "send", "mail", "1"]).failed(1).contains("ocr-*"));
 }
 

@@ -56,7 +56,7 @@ impl Core {
     fn holder_of(&self, message: MessageId, stamp: &Stamp) -> Option<Box<str>> {
         let home = self.queues.get(&self.rows.live(message.sequence)?.queue)?;
         let holder = if let Role::Partition { topic } = home.row.role { topic } else { home.number() };
-        self.shown(holder, message, stamp.now).map(|_| self.name_of(holder))
+        self.shown(holder, message, stamp.now).filter(|_| self.reaches(holder)).map(|_| self.name_of(holder))
     }
 
     /// Returns what became of a message, and the queue that holds it or else the one that was named.
@@ -67,7 +67,9 @@ impl Core {
         // A moved message keeps its ID.
         let home = self.rows.live(message.sequence).and_then(|row| self.queues.get(&row.queue));
         let role = self.queues.get(&reader).map(|queue| queue.row.role).unwrap_or_default();
-        let holder = home.filter(|home| home.row.role == Role::Queue).map_or(reader, |home| home.number());
+        let holder = home
+            .filter(|home| home.row.role == Role::Queue && self.reaches(home.number()))
+            .map_or(reader, |home| home.number());
         if let Some(row) = self.shown_to(holder, message, stamp.now).cloned() {
             let trail = self.transact(stamp, |transaction| transaction.trail_with_blocker(&row))?;
             return Ok((holder, Whereabouts::Stored(row, trail)));
@@ -103,7 +105,7 @@ impl Core {
         if !is_shown || !is_dead_letter(row) || self.rows.live(row.sequence) != Some(row) {
             return false;
         }
-        match (resolution, self.home(row)) {
+        match (resolution, self.home(row).filter(|home| self.reaches(*home))) {
             (Resolution::Delete, _) => self.erase_row(row.sequence, true),
             _ if row.state == DeliveryState::Dead => self.revive_row(row.clone(), stamp.now),
             (_, Some(home)) => self.redrive_row(row.clone(), home, stamp),
@@ -157,7 +159,8 @@ impl Transaction<'_> {
                 if job.row.has_calls()
                     && job.row.suspension(&job.delivery).is_some_and(|own| own.kind != StepKind::Run) =>
             {
-                Some(Blocker::Call(self.path_to_holder(job)?))
+                let path = self.path_to_holder(job)?.into_iter();
+                Some(Blocker::Call(path.take_while(|link| self.core.reach.contains(&link.queue)).collect()))
             }
             Some(job) if job.delivery.state == DeliveryState::Ready && job.row.behind => {
                 self.first_debounced(&job)?.map(|first| Blocker::Debounced(first.row.id))

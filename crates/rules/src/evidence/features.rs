@@ -10,14 +10,15 @@ fn is_pool(row: &JobQueueRow) -> bool {
 impl Core {
     /// Returns the names of the features that have at least one resource.
     pub(super) fn features(&self) -> Vec<&'static str> {
-        let has_jobs = !self.jobs.queues.is_empty();
+        let queues = || self.jobs.queues.values().filter(|row| self.reaches(row.queue));
+        let reaches_topics = !self.reach.is_limited();
         let features = [
-            ("jobs", has_jobs),
-            ("pools", self.jobs.queues.values().any(|row| is_pool(row))),
-            ("schedules", !self.jobs.schedules.is_empty()),
-            ("subscriptions", self.subscriptions.len() > 0),
-            ("topics", !self.topics.is_empty()),
-            ("triggers", !self.triggers.is_empty()),
+            ("jobs", queues().next().is_some()),
+            ("pools", queues().any(|row| is_pool(row))),
+            ("schedules", self.jobs.schedules.values().any(|row| self.reach.contains(&row.queue))),
+            ("subscriptions", reaches_topics && self.subscriptions.len() > 0),
+            ("topics", reaches_topics && !self.topics.is_empty()),
+            ("triggers", reaches_topics && !self.triggers.is_empty()),
         ];
         features.into_iter().filter_map(|(name, is_used)| is_used.then_some(name)).collect()
     }

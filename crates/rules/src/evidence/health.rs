@@ -73,7 +73,8 @@ impl Core {
     ) -> (Vec<QueueNumber>, Overview) {
         let (search, mut budget) = (query.search.to_ascii_lowercase(), GROUPS_COST_MAX);
         let (mut overview, mut ranked) = (Overview::default(), Vec::new());
-        for queue in self.readers().take(EXAMINED_MAX) {
+        let readers = || self.readers().filter(|queue| self.reach.contains(&queue.row.name));
+        for queue in readers().take(EXAMINED_MAX) {
             let is_named = search.is_empty() || queue.row.name.to_ascii_lowercase().contains(&search);
             let matches = is_named && query.kind.is_none_or(|kind| kind == self.kind_of(queue));
             let Some(left) = budget.checked_sub(if matches { self.cost_of_counting(queue) } else { 0 })
@@ -113,7 +114,7 @@ impl Core {
         }
         ranked.sort_by_key(|(rank, _)| *rank);
         overview.matched = ranked.len();
-        overview.complete = self.readers().nth(overview.examined).is_none();
+        overview.complete = readers().nth(overview.examined).is_none();
         (ranked.into_iter().map(|(_, queue)| queue).collect(), overview)
     }
 

@@ -261,7 +261,9 @@ impl Transaction<'_> {
 
     pub(super) fn get_batch(&mut self, id: JobId) -> Step<JobBatchView> {
         let view = self.batch(id)?.map_or(Ok(None), |row| self.batch_view(row))?;
-        Ok(view.ok_or(Rejection::JobBatchNotFound(id))?)
+        let view = view.ok_or(Rejection::JobBatchNotFound(id))?;
+        self.core.check_reach(view.row.pending.keys().copied())?;
+        Ok(view)
     }
 
     pub(super) fn show_batch(&mut self, id: JobId) -> Step<JobOutcome> {
@@ -275,8 +277,9 @@ impl Transaction<'_> {
             self.scan(after.as_ref().map_or(Included(&prefix), Excluded), &prefix.end(), limit + 1)?;
         let has_more = found.len() > limit;
         let row = |(_, value)| if let JobValue::Batch(row) = value { Some(row) } else { None };
-        let rows: Vec<_> = found.into_iter().filter_map(row).take(limit).collect();
+        let mut rows: Vec<_> = found.into_iter().filter_map(row).take(limit).collect();
         let next = rows.last().filter(|_| has_more).map(|row| row.id);
+        rows.retain(|row| row.pending.keys().all(|queue| self.core.reaches(*queue)));
         Ok(JobOutcome::Batches(self.each(rows, Self::batch_view)?.into_iter().flatten().collect(), next))
     }
 }

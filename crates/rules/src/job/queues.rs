@@ -234,6 +234,7 @@ impl Core {
         stamp: &Stamp,
     ) -> Step<JobOutcome> {
         let names = self.names.range::<str, _>((after.map_or(Unbounded, Excluded), Unbounded));
+        let names = names.filter(|(name, _)| self.reach.contains(name));
         let rows: Vec<_> =
             names.filter_map(|(_, number)| self.jobs.queues.get(number).cloned()).take(limit).collect();
         self.job_queue_views(rows, stamp).map(JobOutcome::Queues)

@@ -268,7 +268,7 @@ impl Core {
         search.check()?;
         let queues = match &search.queue {
             Some(name) => vec![self.job_queue(name)?.queue],
-            None => self.jobs.queues.keys().copied().collect(),
+            None => self.jobs.queues.keys().copied().filter(|queue| self.reaches(*queue)).collect(),
         };
         if !searching.is_planned {
             let mut range =

@@ -51,10 +51,11 @@ impl Core {
 
     fn page_of_queues(
         &self,
-        mut behind: impl Iterator<Item = QueueNumber>,
+        behind: impl Iterator<Item = QueueNumber>,
         limit: usize,
         stamp: &Stamp,
     ) -> Outcome {
+        let mut behind = behind.filter(|queue| self.reaches(*queue));
         let page = behind.by_ref().take(limit);
         let views = page.filter_map(|number| self.view_of(number, stamp)).collect();
         Outcome::Queues { views, more: behind.next().is_some() }

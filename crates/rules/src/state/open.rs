@@ -90,6 +90,7 @@ impl Core {
             evidence: NumberMap::default(),
             histories: Histories::default(),
             keeps_records: false,
+            reach: crate::Reach::default(),
             rows: Rows::settled_at(open.commit),
             window_sizes: WindowSizes::default(),
             totals: Totals::default(),

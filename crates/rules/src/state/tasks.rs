@@ -204,7 +204,7 @@ impl Tasks {
     pub(crate) fn wait_for(&mut self, task: Task, rows: Vec<RowKey>) {
         let [plain, claiming, searching] = &mut self.wanted;
         let command = if let Task::Call(id) = task { self.calls.get(&id) } else { None };
-        let read = match command.map(|(command, _)| &**command) {
+        let read = match command.map(|(command, _)| command.unconfined()) {
             Some(Command::Job(JobCommand::Search(search))) if search.queue.is_none() => searching,
             _ if rows.iter().any(|key| matches!(key, RowKey::JobScan(_))) => searching,
             _ if rows.iter().any(|key| matches!(key, RowKey::Claim(_))) => claiming,

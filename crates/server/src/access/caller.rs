@@ -1,10 +1,11 @@
-//! An authenticated caller, and the checks of its parent, scopes, expiry and rate.
+//! An authenticated caller, and the checks of its parent, scopes, role, expiry and rate.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use millpond_api::access::{Parent, Scope};
+use millpond_api::access::{Grant, Parent, Role, Scope};
 use millpond_api::{ErrorCode, time};
+use millpond_rules::Reach;
 use millpond_runtime::Engine;
 
 use super::invalid;
@@ -21,6 +22,11 @@ tokio::task_local! {
 /// Returns the caller of the running handler.
 pub(crate) fn caller() -> Arc<Caller> {
     CALLER.with(Arc::clone)
+}
+
+/// Returns the queues that the running handler may use.
+pub(crate) fn reach() -> Reach {
+    CALLER.with(|caller| caller.reach.clone())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,6 +47,9 @@ pub(crate) struct Caller {
     /// The environment that short paths address, if the parent is exactly one.
     pub(crate) environment: Option<Arc<Environment>>,
     pub(crate) scopes: Vec<Scope>,
+    /// The rights of a key that has no scopes.
+    pub(crate) grant: Option<Grant>,
+    pub(crate) reach: Reach,
     pub(super) expires_at_ms: Option<i64>,
     pub(super) is_revoked: bool,
     pub(super) rate_limit: Option<RateLimit>,
@@ -56,6 +65,8 @@ impl Caller {
             environment: parent.environment().map(|name| Arc::new(Environment::new(name))),
             parent,
             scopes,
+            grant: None,
+            reach: Reach::default(),
             expires_at_ms: None,
             is_revoked: false,
             rate_limit: None,
@@ -99,6 +110,9 @@ impl Caller {
             // Their handlers check or filter by the parent.
             Mount::Project | Mount::Server | Mount::Root => {}
         }
+        if let Some(grant) = &self.grant {
+            return self.authorize_role(grant, operation, target);
+        }
         let alternatives = operation.permission.scopes();
         if !alternatives.iter().any(|scopes| scopes.iter().all(|scope| self.has(*scope))) {
             let names =
@@ -113,6 +127,39 @@ impl Caller {
             )));
         }
         Ok(())
+    }
+
+    fn authorize_role<H>(
+        &self,
+        grant: &Grant,
+        operation: &Operation<H>,
+        target: &Target<'_>,
+    ) -> Result<(), ApiError> {
+        let name = if operation.mount == Mount::Vercel { "the Vercel API" } else { operation.entry.id };
+        if let Some(objection) = operation.roles.objection(grant, name) {
+            return Err(denied(objection));
+        }
+        if let Some(queue) = target.parameters.get("queue").or(target.parameters.get("job_queue")) {
+            self.reach.check(&percent_encoding::percent_decode_str(queue).decode_utf8_lossy())?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether it may learn the keys and IDs of jobs that it has not named.
+    pub(crate) fn lists_jobs(&self) -> bool {
+        self.grant.as_ref().is_none_or(|grant| grant.role != Role::Sender)
+    }
+
+    pub(crate) fn hides_payloads(&self) -> bool {
+        self.grant.as_ref().is_some_and(|grant| grant.no_payloads)
+    }
+
+    /// Refuses other roles the requests to an operation that `what` names. A credential with scopes passes.
+    pub(crate) fn require_role(&self, roles: &[Role], what: &str) -> Result<(), ApiError> {
+        match self.grant.as_ref().filter(|grant| !roles.contains(&grant.role)) {
+            Some(grant) => Err(denied(format!("the role {} does not permit {what}", grant.role.name()))),
+            None => Ok(()),
+        }
     }
 
     /// Returns the name by which another region checks this caller again, or `None` if it would never accept it.
@@ -131,6 +178,14 @@ impl Caller {
 
     /// Checks a scope that only some requests to an operation need. `what` names them.
     pub(crate) fn require(&self, scope: Scope, what: &str) -> Result<(), ApiError> {
+        if self.grant.is_some() {
+            let roles: &[Role] = match scope {
+                Scope::Publish => &[Role::Sender, Role::Worker],
+                Scope::Read => &[Role::Worker, Role::Viewer, Role::Operator],
+                Scope::Write | Scope::Admin => &[],
+            };
+            return self.require_role(roles, what);
+        }
         if self.has(scope) { Ok(()) } else { Err(self.lacks(scope.name(), what)) }
     }
 

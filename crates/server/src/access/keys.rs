@@ -14,12 +14,13 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use millpond_api::ErrorCode;
 use millpond_api::access::{KeyRequest, Parent, Scope};
 use millpond_api::limits::ACCESS_KEYS_MAX;
+use millpond_rules::Reach;
 use millpond_runtime::{Engine, EngineError};
 use millpond_store::AccessKey;
 use tokio::sync::Mutex;
 
 use super::rate::RateLimit;
-use super::{Caller, Kind, SecretHash, hash};
+use super::{Caller, Kind, SecretHash, hash, stored_rights};
 use crate::error::ApiError;
 
 const CACHE_MAX: Duration = Duration::from_secs(5);
@@ -110,7 +111,8 @@ impl Keyring {
         key.sha256 = hex(&hash(&secret));
         key.display_name = request.display_name;
         key.parent = parent.to_string();
-        key.scopes = request.scopes.iter().map(|scope| scope.name().to_owned()).collect();
+        let scopes = request.scopes.iter().map(|scope| scope.name().to_owned()).collect();
+        key.scopes = stored_rights::encode(scopes, request.grant);
         key.rate_limit = request.rate_limit;
         key.created_at_ms = now;
         key.expires_at_ms = request.expire_time;
@@ -232,9 +234,14 @@ pub(crate) fn state_of(key: &AccessKey, now_ms: i64) -> &'static str {
 }
 
 fn caller_of(key: &AccessKey) -> Option<Arc<Caller>> {
-    let scopes = key.scopes.iter().filter_map(|name| Scope::named(name)).collect();
+    let (scopes, grant) = stored_rights::decode(&key.scopes);
+    let scopes = scopes.iter().filter_map(|name| Scope::named(name)).collect();
     let mut caller =
         Caller::new(Kind::Key, key.id.clone(), Parent::parse("parent", &key.parent).ok()?, scopes);
+    if let Some(grant) = grant.as_ref().filter(|grant| !grant.queues.is_empty()) {
+        caller.reach = Reach::only(&grant.queues);
+    }
+    caller.grant = grant;
     caller.expires_at_ms = key.expires_at_ms;
     caller.is_revoked = key.revoked_at_ms.is_some();
     caller.rate_limit = key.rate_limit.map(RateLimit::new);

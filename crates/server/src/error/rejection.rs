@@ -59,6 +59,7 @@ impl From<Rejection> for ApiError {
             R::OtherApp(name) => other_app(&name),
             R::OutOfRange { field, value, limit } => out_of_range(field, value, limit),
             R::MustSplit(_) | R::OutputsTooLarge(_) => Self::internal("a large command was not retried"),
+            R::OutOfReach(queue, reach) => out_of_reach(queue.as_deref(), &reach),
             R::Paused { name } => of_state(format!("{} is paused", called(&name).1)),
             R::QueueAlreadyExists { name } => already_exists(&name),
             R::QueueInUse { by } => of_state(in_use(&by)),
@@ -236,6 +237,14 @@ fn upload_limit(what: &str, limit: u64) -> ApiError {
 fn storage_full() -> ApiError {
     let detail = "storage is too full to accept new data; finished jobs free no space until they are purged";
     ApiError::new(ErrorCode::StorageFull, detail).retry_after_ms(RETRY_UNAVAILABLE_MS)
+}
+
+fn out_of_reach(queue: Option<&str>, reach: &millpond_rules::Reach) -> ApiError {
+    let needed = queue.map_or("all queues".to_owned(), |queue| format!("the queue {queue}"));
+    ApiError::new(
+        ErrorCode::CredentialScope,
+        format!("this request needs a key for {needed}; this one is limited to {reach}"),
+    )
 }
 
 fn upload_lost() -> ApiError {

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use millpond_rules::time::Timestamp;
-use millpond_rules::{JobQueueReading, QueueReading, ScheduleReading, requests};
+use millpond_rules::{JobQueueReading, QueueReading, Reach, ScheduleReading, requests};
 use millpond_runtime::Engine;
 use tokio::time::{Instant, timeout_at};
 
@@ -25,16 +25,25 @@ pub(super) struct Details {
 }
 
 impl Details {
-    pub(super) async fn survey(engine: &Engine, environments: Vec<Box<str>>, mut room: usize) -> Self {
+    pub(super) async fn survey(
+        engine: &Engine,
+        environments: Vec<Box<str>>,
+        reach: &Reach,
+        mut room: usize,
+    ) -> Self {
         let until = Instant::now() + SURVEY_WAIT_MAX;
         let mut seen = Self { now: engine.now(), environments: Vec::new(), missed: 0 };
         let mut queue_room = room;
         for name in environments {
             let until = until.min(Instant::now() + ENVIRONMENT_WAIT_MAX);
-            let Ok(Some(mut own)) = timeout_at(until, engine.survey_details(&name, room)).await else {
+            let surveyed = if reach.is_limited() { super::METRICS_QUEUES_MAX } else { room };
+            let Ok(Some(mut own)) = timeout_at(until, engine.survey_details(&name, surveyed)).await else {
                 seen.missed += 1;
                 continue;
             };
+            if reach.is_limited() {
+                own.confine(reach, room);
+            }
             own.queue_demand.truncate(queue_room);
             queue_room -= own.queue_demand.len();
             // A demand that is not counted in time has no series in this scrape.
@@ -45,7 +54,7 @@ impl Details {
         seen
     }
 
-    pub(super) fn write(&self, text: &mut Text) {
+    pub(super) fn write(&self, reach: &Reach, text: &mut Text) {
         self.write_groups(text);
         self.write_jobs(text);
         self.write_demand(text);
@@ -53,7 +62,7 @@ impl Details {
         self.write_schedules(text, &names::SCHEDULE_LAST, |schedule| schedule.last_at.map(seconds));
         self.write_schedules(text, &names::SCHEDULE_SKIPPED, |schedule| Some(schedule.skipped as f64));
         text.begin(&names::DAMAGED);
-        for (environment, own) in &self.environments {
+        for (environment, own) in self.environments.iter().filter(|_| !reach.is_limited()) {
             text.sample(&names::DAMAGED, &[("environment", environment)], own.damaged);
         }
         let left_out = self.environments.iter().map(|(_, own)| own.total.saturating_sub(own.count()));

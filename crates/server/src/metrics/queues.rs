@@ -10,7 +10,7 @@ use std::time::Duration;
 use millpond_api::access::Parent;
 use millpond_rules::queue::CountersRow;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, QueueReading};
+use millpond_rules::{Command, QueueReading, Reach};
 use millpond_runtime::{Conditions, Engine, SurveyPage};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -96,6 +96,7 @@ impl Queues {
     pub(crate) async fn survey(
         engine: &Engine,
         parent: &Parent,
+        reach: &Reach,
         most: usize,
         monotonic_totals: &mut MonotonicTotals,
     ) -> Self {
@@ -119,14 +120,17 @@ impl Queues {
         open(engine, names.iter().filter(|name| unseen.contains(*name))).await;
         for name in names {
             let until = until.min(Instant::now() + ENVIRONMENT_WAIT_MAX);
-            let Ok(Some(mut environment)) = timeout_at(until, Environment::look(engine, name, room)).await
+            let Ok(Some(mut environment)) =
+                timeout_at(until, Environment::look(engine, name, reach, room)).await
             else {
                 seen.environments_left_out += 1;
                 continue;
             };
             room -= environment.queues.len();
             seen.queues_left_out += environment.sums.queues - number(environment.queues.len());
-            monotonic_totals.raise(&environment.name, &mut environment.sums.totals);
+            if !reach.is_limited() {
+                monotonic_totals.raise(&environment.name, &mut environment.sums.totals);
+            }
             seen.environments.push(environment);
         }
         if parent.is_server() {
@@ -140,8 +144,10 @@ impl Queues {
         self.environments.iter().map(|environment| environment.name.clone()).collect()
     }
 
-    pub(super) fn write(&self, text: &mut Text) {
-        self.write_environments(text);
+    pub(super) fn write(&self, reach: &Reach, text: &mut Text) {
+        if !reach.is_limited() {
+            self.write_environments(text);
+        }
         self.write_queues(text);
         text.only(&names::QUEUES_LEFT_OUT, self.queues_left_out);
         text.only(&names::ENVIRONMENTS_LEFT_OUT, self.environments_left_out);
@@ -247,7 +253,7 @@ pub(super) fn consumer_age(queue: &QueueReading, now: Timestamp) -> f64 {
 impl Environment {
     /// Sums all queues of an environment and keeps the first `room` of them. Returns `None` if it is closed
     /// and has no cached counts, or its store fails.
-    async fn look(engine: &Engine, name: Box<str>, room: usize) -> Option<Self> {
+    async fn look(engine: &Engine, name: Box<str>, reach: &Reach, room: usize) -> Option<Self> {
         let Conditions { space_exhausted, clock_ahead, .. } = engine.survey_conditions(&name).await?;
         let mut seen = Self { name: name.clone(), space_exhausted, clock_ahead, ..Self::default() };
         let mut after = None;
@@ -258,7 +264,11 @@ impl Environment {
             seen.space_low = Some(survey.space_low);
             let last = survey.queues.last().map(|queue| queue.name.clone());
             let is_last_page = survey.queues.len() < PAGE_QUEUES;
-            survey.queues.into_iter().for_each(|queue| seen.add(queue, room));
+            survey
+                .queues
+                .into_iter()
+                .filter(|queue| reach.contains(&queue.name))
+                .for_each(|queue| seen.add(queue, room));
             if is_last_page {
                 return Some(seen);
             }
@@ -266,7 +276,10 @@ impl Environment {
         }
         let closed = engine.closed_survey(&name)?;
         let mut seen = Self { name, clock_ahead, ..Self::default() };
-        closed.iter().for_each(|queue| seen.add(queue.clone(), room));
+        closed
+            .iter()
+            .filter(|queue| reach.contains(&queue.name))
+            .for_each(|queue| seen.add(queue.clone(), room));
         Some(seen)
     }
 

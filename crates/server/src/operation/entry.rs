@@ -20,7 +20,7 @@ const ANY: &str = "*/*";
 /// The parameters, request body, responses and error codes of an operation.
 #[derive(Default)]
 pub(crate) struct Entry {
-    id: &'static str,
+    pub(crate) id: &'static str,
     pub(crate) tag: &'static str,
     summary: &'static str,
     description: &'static str,
@@ -146,6 +146,14 @@ impl<H> Operation<H> {
 }
 
 impl Entry {
+    /// Returns the reference to the response's schema, if the response is always that JSON component.
+    pub(crate) fn response_component(&self) -> Option<&Value> {
+        match &self.responses[..] {
+            [(JSON, schema)] if schema["$ref"].is_string() => Some(schema),
+            _ => None,
+        }
+    }
+
     pub(crate) fn has_parameter(&self, name: &str) -> bool {
         self.parameters.iter().any(|parameter| parameter["name"] == name)
     }

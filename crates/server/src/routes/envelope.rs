@@ -33,8 +33,8 @@ use crate::regions::routing;
 use crate::request::{Observed, Observer, PHASES, Phases, REQUEST_ID};
 use crate::routes::operations::{Handler, Operation};
 use crate::routes::router::{ROUTER, Routed};
-use crate::routes::sylphx;
 use crate::routes::vercel::{Call, Refusal, Refused};
+use crate::routes::{hiding, sylphx};
 
 /// The code of an error, whatever the format of its body.
 pub(crate) const ERROR_CODE: HeaderName = HeaderName::from_static("millpond-error-code");
@@ -146,6 +146,20 @@ async fn run_for_sylphx(
 }
 
 pub(super) async fn run(
+    app: &App,
+    operation: &Operation,
+    target: Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    if hiding::applies() {
+        return Box::pin(hiding::filtered(&operation.entry, handle(app, operation, target, parts, body)))
+            .await;
+    }
+    handle(app, operation, target, parts, body).await
+}
+
+async fn handle(
     app: &App,
     operation: &Operation,
     target: Target<'_>,

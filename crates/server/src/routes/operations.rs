@@ -1,6 +1,6 @@
 //! The table of operations: the only place that states a route.
 //!
-//! A row gives an operation's method, path, metric label, permission, handler and OpenAPI entry.
+//! A row gives an operation's method, path, metric label, permission, handler and OpenAPI entry. `roles` adds its roles.
 //! `router` derives matching, 404, 405, `Allow` and the labels from the table, and `openapi` derives the document. To add an
 //! operation, write its handler, add a row and run `make generate`.
 
@@ -16,7 +16,7 @@ use millpond_api::name::Kind;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{ResourcePath, Target};
-use crate::operation::{self, Entry, Mount, Permission, PushToken};
+use crate::operation::{self, Entry, Mount, Permission, PushToken, RoleRule};
 use crate::routes::vercel::{Call, Refusal};
 
 /// Wraps an `async fn` in a [`Handler`], boxing its future so that all rows have one type.
@@ -46,6 +46,7 @@ mod jobs;
 mod parameters;
 mod queues;
 mod regions;
+mod roles;
 mod server;
 mod topics;
 mod triggers;
@@ -73,7 +74,8 @@ pub(crate) static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(|| {
         cache::all,
         vercel::all,
     ];
-    sections.into_iter().flat_map(|section| section()).collect()
+    let with_roles = |row: Operation| Operation { roles: roles::rule_of(row.entry.id), ..row };
+    sections.into_iter().flat_map(|section| section()).map(with_roles).collect()
 });
 
 /// A row of the table.
@@ -92,7 +94,17 @@ impl Operation {
             Handler::Vercel(push_token, _) => push_token,
             Handler::Plain(_) | Handler::Resource(..) => PushToken::Refused,
         };
-        Self { method, mount, path, label, permission, push_token, handler, entry: Entry::default() }
+        Self {
+            method,
+            mount,
+            path,
+            label,
+            permission,
+            roles: RoleRule::default(),
+            push_token,
+            handler,
+            entry: Entry::default(),
+        }
     }
 }
 

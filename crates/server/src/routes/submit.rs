@@ -3,6 +3,8 @@
 //!
 //! Creation is a separate command. A send that is then refused, for example because the environment is full,
 //! may leave its new topic behind.
+//!
+//! Every request is confined to the caller's queues here.
 
 use millpond_api::publish::DEFAULT_TOPIC;
 use millpond_rules::queue::CreateQueue;
@@ -11,6 +13,7 @@ use millpond_rules::topic::Start;
 use millpond_rules::{Command, Outcome, Rejection};
 use millpond_runtime::{Answer, Budget};
 
+use crate::access::reach;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::Environment;
@@ -96,8 +99,9 @@ impl App {
         second: Request<U>,
     ) -> Result<(T, Option<Answer<U>>), ApiError> {
         let to_error = if first.command.is_task() { ApiError::of_job_rejection } else { ApiError::from };
-        let both =
-            self.engine.submit_both_within(&environment.text, first.command, second.command, self.budget());
+        let reach = reach();
+        let (one, other) = (reach.confine(first.command)?, reach.confine(second.command)?);
+        let both = self.engine.submit_both_within(&environment.text, one, other, self.budget());
         let (one, other) = Phases::engine(both).await?;
         let other = other.and_then(|answer| answer.read(second.reader)).ok().and_then(Result::ok);
         Ok((one.read(first.reader)?.map_err(to_error)?.outcome, other))
@@ -113,6 +117,7 @@ impl App {
         create_if_missing: &[CreateQueue],
         command: Command,
     ) -> Result<Answer, ApiError> {
+        let command = reach().confine(command)?;
         if command.waits() {
             // The share of an earlier lookup must not last through a long poll.
             drop(take_share());
@@ -142,7 +147,7 @@ impl App {
         resources: &[CreateQueue],
     ) -> Result<Option<Rejection>, ApiError> {
         for create in resources {
-            let command = Command::CreateQueue(create.clone());
+            let command = reach().confine(Command::CreateQueue(create.clone()))?;
             if let Outcome::Rejected(rejection) =
                 Phases::engine(self.engine.submit(&environment.text, command)).await?.outcome
                 && !matches!(rejection, Rejection::QueueAlreadyExists { .. })

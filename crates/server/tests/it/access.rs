@@ -18,8 +18,8 @@ pub(crate) const ADMIN: &str = "the-admin-key-of-tests";
 const OTHER: &str = "orgs/acme/projects/shop/envs/live";
 
 pub(crate) struct Locked {
-    server: Server,
-    clock: Arc<ManualClock>,
+    pub(crate) server: Server,
+    pub(crate) clock: Arc<ManualClock>,
 }
 
 impl Locked {

@@ -107,6 +107,7 @@ impl<'a> Doubt<'a> {
             | Command::Evidence(_)
             | Command::Job(_)
             | Command::RepeatLease(_)
+            | Command::Within(..)
             | Command::Worker(_)
             | Command::AppendUpload(_)
             | Command::BeginUpload(_)

@@ -162,6 +162,7 @@ impl Kind {
             | Command::Evidence(_)
             | Command::Job(_)
             | Command::RepeatLease(_)
+            | Command::Within(..)
             | Command::Worker(_) => unreachable!("these commands have simulations of their own"),
         }
     }

@@ -27,6 +27,7 @@ impl Core {
     ) -> Step<()> {
         let queue = self.job_queue(name)?.queue;
         check_fetch(fetch)?;
+        fetch.worker.iter().try_for_each(|(worker, _)| self.check_worker_reach(worker.id))?;
         self.check_space()?;
         self.join_fetches(id, queue, fetch.wait, stamp)?;
         match &fetch.worker {
@@ -74,7 +75,7 @@ impl Core {
                 self.jobs.end_fetch(number, id);
                 continue;
             };
-            let Command::Job(JobCommand::Fetch(name, fetch)) = &*command else { continue };
+            let Command::Job(JobCommand::Fetch(name, fetch)) = command.unconfined() else { continue };
             let Some(queue) = self.jobs.queues.get(&number).cloned() else {
                 let rejection = Rejection::QueueNotFound { name: name.clone() };
                 self.answer_fetch(number, id, Outcome::Rejected(rejection));

@@ -100,7 +100,7 @@ impl Transaction<'_> {
 
     pub(in crate::job) fn flow_members(&mut self, flow: JobId) -> Step<JobOutcome> {
         let mut jobs = self.jobs_of_flow(flow)?;
-        jobs.retain(|job| !self.has_expired(job));
+        jobs.retain(|job| !self.has_expired(job) && self.core.reaches(job.queue.queue));
         let positions: BTreeMap<_, _> = jobs.iter().map(Job::node).zip(0..).collect();
         let members = self.each(&jobs, |transaction, job| {
             let edges = transaction.edges(job.node(), Relation::Parents)?;
@@ -127,9 +127,12 @@ impl Transaction<'_> {
         let mut jobs = self.relatives(&job, relation)?;
         jobs.sort_by_cached_key(position);
         let Some(page) = page else {
+            jobs.retain(|job| core.reaches(job.queue.queue));
             let jobs = jobs.iter().map(|job| self.member(job)).collect();
             return Ok(JobOutcome::Members(Members { jobs, ..Members::default() }));
         };
+        // A handler would take a filtered list for all of its inputs.
+        core.check_reach(jobs.iter().map(|job| job.queue.queue))?;
         let expected = if relation == Relation::Parents { job.row.parent_outputs } else { 0 };
         let deleted_outputs =
             expected.saturating_sub(jobs.iter().filter(|job| job.has_result()).count() as u32);

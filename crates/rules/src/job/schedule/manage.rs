@@ -165,7 +165,9 @@ impl Core {
         let from = after.filter(|after| *after >= &*first).map_or(Included(&*first), Excluded);
         let rows = self.jobs.schedules.range::<str, _>((from, Unbounded)).map(|(_, row)| row);
         let rows = rows.take_while(|row| queue.is_none_or(|queue| *row.queue == *queue));
-        JobOutcome::Schedules(rows.take(limit).cloned().collect())
+        JobOutcome::Schedules(
+            rows.filter(|row| self.reach.contains(&row.queue)).take(limit).cloned().collect(),
+        )
     }
 }
 

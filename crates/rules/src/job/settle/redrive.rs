@@ -54,6 +54,10 @@ impl Transaction<'_> {
         };
         let destination =
             redrive.destination.as_deref().or(job.row.source.as_ref().map(|source| &*source.queue));
+        // A redrive also changes the failed job, and takes its place in a batch, flow or call.
+        let reaches_source =
+            job.dead_letter_source().is_none_or(|source| self.core.reach.contains(&source.queue));
+        let destination = destination.filter(|name| reaches_source && self.core.reach.contains(name));
         match destination.and_then(|name| self.core.job_queue(name).ok()) {
             Some(destination) => {
                 self.redrive_one(job, failed.as_ref(), destination, redrive.keep_blocked).map(Some)

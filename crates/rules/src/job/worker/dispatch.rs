@@ -39,6 +39,7 @@ impl Core {
 
     fn abandon_fetches(&mut self, worker: WorkerId, numbers: &[u64], stamp: &Stamp) -> Step<WorkerOutcome> {
         check_range("fetch_numbers", numbers.len(), 1, ABANDONED_PER_CALL_MAX)?;
+        self.check_worker_reach(worker)?;
         let rows = numbers.iter().flat_map(|number| self.jobs.holders.of_fetch(worker, *number));
         let deliveries: BTreeSet<_> =
             rows.flat_map(|row| &row.leases).map(|(_, delivery, _)| *delivery).collect();
@@ -46,6 +47,16 @@ impl Core {
             .transact(stamp, |transaction| transaction.each(deliveries, Transaction::release_undelivered))?;
         numbers.iter().for_each(|number| self.note_abandoned(worker, *number, stamp.now));
         Ok(WorkerOutcome::Abandoned(released.into_iter().map(u64::from).sum()))
+    }
+
+    /// Rejects a command in the name of a worker that watches, or holds a job of, a queue out of reach.
+    pub(in crate::job) fn check_worker_reach(&self, worker: WorkerId) -> Step<()> {
+        if !self.reach.is_limited() {
+            return Ok(());
+        }
+        let held = self.jobs.holders.of_worker(worker).map(|row| row.queue);
+        let entries = self.jobs.roster.get(worker).into_iter().flat_map(|member| &member.entries);
+        Ok(self.check_reach(entries.map(|entry| entry.queue).chain(held))?)
     }
 
     fn list_workers(
@@ -80,7 +91,8 @@ impl Core {
             view.jobs.extend(row.leases.iter().take(room).map(|(job, ..)| (*job, row.at)));
         }
         let named = queues.into_iter().filter_map(|(number, view)| {
-            let queue = self.queues.get(&number).filter(|queue| !queue.row.deleted)?;
+            let queue =
+                self.queues.get(&number).filter(|queue| !queue.row.deleted && self.reaches(number))?;
             only.is_none_or(|only| only == number)
                 .then(|| WorkerQueueView { queue: queue.row.name.clone(), ..view })
         });

@@ -43,6 +43,7 @@ impl Core {
     ) -> Step<Option<WorkerOutcome>> {
         check_watch(watch)?;
         let id = watch.worker.id;
+        self.check_worker_reach(id)?;
         if self.jobs.roster.get(id).is_some_and(|member| member.number > watch.number) {
             return Ok(Some(WorkerOutcome::Ready(Vec::new())));
         }

@@ -76,6 +76,17 @@ pub struct ScheduleReading {
 }
 
 impl Details {
+    /// Keeps up to `most` readings of each kind, of the queues within a limited reach.
+    pub fn confine(&mut self, reach: &crate::Reach, most: usize) {
+        self.groups.clear();
+        self.queue_demand.retain(|(queue, _)| reach.contains(queue));
+        self.job_queues.retain(|queue| reach.contains(&queue.name));
+        self.schedules.retain(|schedule| reach.contains(&schedule.queue));
+        self.total = self.count();
+        self.job_queues.truncate(most);
+        self.schedules.truncate(most);
+    }
+
     /// Returns the number of readings.
     #[must_use]
     pub fn count(&self) -> usize {

@@ -29,6 +29,7 @@ pub(super) fn awaits(core: &Core, command: &Command) -> Awaits {
         // SQL cannot cancel a topic's message, so groups and pushes have only sends to miss; see `may_miss`.
         Command::Lease(lease) if !core.is_group(&lease.queue) => Awaits::End,
         Command::Once(once) => awaits(core, &once.command),
+        Command::Within(_, command) => awaits(core, command),
         _ => Awaits::Nothing,
     }
 }

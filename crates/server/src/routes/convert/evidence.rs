@@ -8,6 +8,7 @@ use serde_json::json;
 use super::object::Object;
 use super::value::{at, text, time, variant};
 use super::why::{failed_count, job_why, waits_for, why_of};
+use crate::routes::hiding::quote;
 
 pub(crate) fn attempt(attempt: &Attempt) -> response::Attempt {
     response::Attempt {
@@ -53,7 +54,7 @@ fn failure_note(failure: &LastFailure) -> String {
         1 => "The last attempt failed".to_owned(),
         count => format!("The last {count} attempts failed, most recently"),
     };
-    let error = failure.error.as_ref().map_or_else(|| ".".to_owned(), |error| format!(": {error}"));
+    let error = failure.error.as_ref().map_or_else(|| ".".to_owned(), |error| format!(": {}", quote(error)));
     format!("{subject} at {}{error}", at(failure.at))
 }
 

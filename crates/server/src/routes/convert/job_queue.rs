@@ -8,6 +8,7 @@ use super::job_declaration::declaration;
 use super::job_settings::settings;
 use super::value::{span, time, variant};
 use super::why::job_why;
+use crate::access::caller;
 use crate::http::extract::Environment;
 
 pub(crate) fn queue(
@@ -62,6 +63,7 @@ fn spec(view: &JobQueueView) -> response::JobQueueSpec {
 
 fn status(view: &JobQueueView) -> response::JobQueueStatus {
     let (counters, paused_at) = (&view.queue.counters, view.queue.queue.paused_at);
+    let active_keys = if caller().lists_jobs() { &view.active_keys[..] } else { &[] };
     response::JobQueueStatus {
         queued_count: view.counts.queued(),
         deferred_count: view.counts.deferred,
@@ -79,7 +81,7 @@ fn status(view: &JobQueueView) -> response::JobQueueStatus {
         pause_time: paused_at.map(time),
         held_until: view.held_until.map(time),
         backlog_warning: view.backlog_warning,
-        active_keys: view.active_keys.iter().map(ToString::to_string).collect(),
+        active_keys: active_keys.iter().map(ToString::to_string).collect(),
         why: job_why(view),
         last_sample: view.last_sample.as_ref().map(|last| sample(last, true, &[])),
     }

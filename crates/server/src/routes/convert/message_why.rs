@@ -13,6 +13,7 @@ use super::object::Object;
 use super::value::at;
 use super::why::{reached, waits_for};
 use crate::name::called;
+use crate::routes::hiding::quote;
 
 /// The most pending signals that a sentence names.
 const SIGNALS_NAMED: usize = 5;
@@ -101,7 +102,7 @@ impl Located {
             _ => trail.attempts.last().map(about_attempt).unwrap_or_default(),
         };
         let worker = match trail.blocker.as_deref() {
-            Some(Blocker::Snoozed(line)) => format!("; last log line: {line}"),
+            Some(Blocker::Snoozed(line)) => format!("; last log line: {}", quote(line)),
             Some(Blocker::WorkerMissing(name, seen_at)) => {
                 format!("; its worker {name} has not been seen since {}", at(*seen_at))
             }
@@ -242,7 +243,7 @@ fn dead(row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {
 }
 
 fn last_error(error: Option<&str>) -> String {
-    error.map(|error| format!("; last error: {error}")).unwrap_or_default()
+    error.map(|error| format!("; last error: {}", quote(error))).unwrap_or_default()
 }
 
 /// Explains a job that does not exist.

@@ -11,6 +11,7 @@ use millpond_rules::queue::{QueueView, Role, Why as CoreWhy};
 use millpond_rules::time::Timestamp;
 
 use super::value::{at, time};
+use crate::routes::hiding::quote;
 
 const DAY: u64 = 86_400;
 
@@ -79,7 +80,7 @@ fn explain(view: &QueueView, terms: &Terms) -> Why {
             let detail = format!(
                 "{ready}, but the target of trigger {trigger} has been unreachable since {}: {}",
                 at(trouble.since),
-                trouble.error
+                quote(&trouble.error)
             );
             because("target_down", detail)
                 .since(Some(trouble.since))
@@ -125,6 +126,15 @@ fn explain(view: &QueueView, terms: &Terms) -> Why {
 
 /// Returns the `why` of a job queue, whose keys, groups and flows can also block jobs.
 pub(crate) fn job_why(view: &JobQueueView) -> Why {
+    let why = detailed_job_why(view);
+    // The detail can name another job, its key or its group.
+    if view.why.is_some() && !crate::access::caller().lists_jobs() {
+        return Why { detail: why.reason.replace('_', " "), ..why };
+    }
+    why
+}
+
+fn detailed_job_why(view: &JobQueueView) -> Why {
     let jobs = |count| JOBS.count(count);
     let ready = jobs(view.counts.ready);
     match &view.why {
@@ -252,6 +262,9 @@ pub(super) fn waits_for(parent: &Blocker) -> String {
     let Blocker::Parent(queue, id, state) = parent else {
         return "cannot run because a parent was deleted before it completed".to_owned();
     };
+    if !crate::access::reach().contains(queue) {
+        return "waits for a parent in another queue".to_owned();
+    }
     let state = if state.is_queued() { "queued".to_owned() } else { format!("in state {}", state.word()) };
     format!("waits for its parent {id} in queue {queue}, which is {state}")
 }

@@ -53,6 +53,7 @@ impl Server {
     async fn key(&self, parent: &str, scopes: &[Scope], expire_time: Option<i64>) -> String {
         let request = KeyRequest {
             scopes: scopes.to_vec(),
+            grant: None,
             parent: None,
             display_name: String::new(),
             expire_time,

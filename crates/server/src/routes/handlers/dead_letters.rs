@@ -10,7 +10,7 @@ use millpond_api::dead_letters::{
     DEAD_LETTERS_PARAMETERS, ListDeadLettersRequest, RedriveRequest, ReplayRequest, Selection, TimeSpan,
     render_dead_letters, render_redriven, render_replayed,
 };
-use millpond_api::{page, sylphx};
+use millpond_api::{ErrorCode, page, sylphx};
 use millpond_rules::command::WaiterId;
 use millpond_rules::queue::{Browse, DeliveryState};
 use millpond_rules::time::Timestamp;
@@ -18,6 +18,7 @@ use millpond_runtime::Which;
 
 use super::json;
 use super::messages::{browse_messages, cursor_at, position_of};
+use crate::access::reach;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, ResourcePath};
@@ -86,6 +87,7 @@ pub(crate) async fn redrive(
     let request = RedriveRequest::parse(&body)?;
     let home = &path.environment.name;
     let to = request.destination.map(|queue| queue_of("destination", &queue, home)).transpose()?;
+    check_destination(to.as_deref())?;
     let selected = select(request.selection);
     let environment = &path.environment.text;
     let queue = path.queue()?;
@@ -93,6 +95,20 @@ pub(crate) async fn redrive(
     let done = Phases::engine(work).await??;
     let skipped = done.tally.skipped + selected.unknown;
     Ok(mark(json(render_redriven(done.tally.done, skipped)), done.repeated))
+}
+
+/// Without a destination, each message returns to its own source, which can be any queue.
+fn check_destination(to: Option<&str>) -> Result<(), ApiError> {
+    let reach = reach();
+    match to {
+        Some(queue) => Ok(reach.check(queue)?),
+        None if reach.is_limited() => {
+            let detail =
+                format!("a key that is limited to {reach} must give a destination, or use failures:retry");
+            Err(ApiError::new(ErrorCode::CredentialScope, detail))
+        }
+        None => Ok(()),
+    }
 }
 
 /// A converted selection, and the number of malformed IDs in it, which cannot match any message.

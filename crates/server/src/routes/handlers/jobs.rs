@@ -30,6 +30,9 @@ use crate::error::ApiError;
 use crate::http::extract::{Query, Target};
 use crate::routes::in_place::in_place;
 
+/// The most pages of flows or batches that a request reads to find one within its reach.
+const PAGES_EXAMINED_MAX: usize = 20;
+
 /// Returns the name of the queue in the path. Some clients percent-encode `~`.
 pub(super) fn queue_of(target: &Target<'_>) -> Result<Box<str>, ApiError> {
     let name: Cow<'_, str> =

@@ -7,19 +7,20 @@ use axum::http::HeaderValue;
 use axum::http::header::CACHE_CONTROL;
 use axum::http::request::Parts;
 use axum::response::Response;
-use millpond_api::access::{Key, KeyCopy, KeyRequest, Parent};
+use millpond_api::access::{Grant, Key, KeyCopy, KeyRequest, Parent};
 use millpond_api::response::Time;
 use millpond_api::{ErrorCode, time};
 use millpond_store::AccessKey;
+use serde::Serialize;
 use serde_json::json;
 
 use super::triggers::body_of;
 use super::{json, paginate};
-use crate::access::{AUDIT_TARGET, Keyring, caller, state_of};
+use crate::access::{AUDIT_TARGET, Keyring, caller, state_of, stored_rights};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target, check_no_fields};
-use crate::routes::convert::object::Object;
+use crate::routes::operations::OPERATIONS;
 
 pub(crate) async fn create(
     app: &App,
@@ -77,10 +78,12 @@ pub(crate) async fn export(
     Query::of(&parts.uri, &[])?;
     let id = target.id("key_id")?;
     let key = keyring(app)?.list().await?.into_iter().find(|key| key.id == id).ok_or_else(not_found)?;
+    let (scopes, grant) = stored_rights::decode(&key.scopes);
     Ok(super::respond(&KeyCopy {
         key_id: key.id,
         sha256: key.sha256,
-        scopes: key.scopes,
+        scopes,
+        grant,
         parent: key.parent,
         display_name: key.display_name,
         create_time: Time(key.created_at_ms),
@@ -103,7 +106,7 @@ pub(crate) async fn import(
     key.sha256 = copy.sha256;
     key.display_name = copy.display_name;
     key.parent = copy.parent;
-    key.scopes = copy.scopes;
+    key.scopes = stored_rights::encode(copy.scopes, copy.grant);
     key.rate_limit = copy.rate_limit;
     key.created_at_ms = copy.create_time.0;
     [key.expires_at_ms, key.revoked_at_ms] = [copy.expire_time, copy.revoke_time].map(|time| Some(time?.0));
@@ -125,19 +128,40 @@ fn keyring(app: &App) -> Result<&Arc<Keyring>, ApiError> {
 }
 
 fn show(app: &App, key: AccessKey) -> Key {
+    let (scopes, grant) = stored_rights::decode(&key.scopes);
     Key {
         name: format!("keys/{}", key.id),
         state: state_of(&key, app.engine.now().as_millis()),
         key_id: key.id,
         display_name: key.display_name,
         parent: key.parent,
-        scopes: key.scopes,
+        scopes,
+        grant,
         rate_limit: key.rate_limit,
         create_time: time::render(key.created_at_ms),
         expire_time: key.expires_at_ms.map(time::render),
         revoke_time: key.revoked_at_ms.map(time::render),
         secret: None,
     }
+}
+
+#[derive(Serialize)]
+struct Credential<'a> {
+    enforced: bool,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    id: &'a str,
+    parent: String,
+    scopes: Vec<&'static str>,
+    environment: &'a str,
+    #[serde(flatten)]
+    grant: Option<&'a Grant>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    operations: Option<Vec<&'static str>>,
+}
+
+fn operations_of(grant: &Grant) -> Vec<&'static str> {
+    let permitted = OPERATIONS.iter().filter(|row| row.roles.objection(grant, row.entry.id).is_none());
+    permitted.map(|row| row.entry.id).collect()
 }
 
 pub(crate) async fn credential(
@@ -148,10 +172,13 @@ pub(crate) async fn credential(
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
     let caller = caller();
-    let object = Object::default()
-        .put("enforced", app.access.is_enforced())
-        .some("id", Some(&*caller.id).filter(|id| !id.is_empty()))
-        .put("parent", caller.parent.to_string())
-        .put("scopes", caller.scopes.iter().map(|scope| scope.name()).collect::<Vec<_>>());
-    Ok(json(object.put("environment", &*target.environment.text).end()))
+    Ok(super::respond(&Credential {
+        enforced: app.access.is_enforced(),
+        id: &caller.id,
+        parent: caller.parent.to_string(),
+        scopes: caller.scopes.iter().map(|scope| scope.name()).collect(),
+        environment: &target.environment.text,
+        grant: caller.grant.as_ref(),
+        operations: caller.grant.as_ref().map(operations_of),
+    }))
 }

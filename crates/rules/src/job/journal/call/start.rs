@@ -320,6 +320,7 @@ impl Transaction<'_> {
             return Ok(self.deleted_outcome(&gone).into());
         };
         let job = self.last_heir(job)?;
+        self.core.check_reach([job.queue.queue])?;
         let outcome = self.await_existing(caller.call, caller.index, &job)?;
         Ok(Start { outcome, suspect: (job.state() <= JobState::Active).then_some(job) })
     }
@@ -368,6 +369,8 @@ impl Transaction<'_> {
             Some(job) => Some(self.last_heir(job)?),
             None => self.heir_of(outcome.sent_as.as_deref().unwrap_or(&named))?,
         };
-        Ok(job.filter(|job| job.row.redriven_as().is_none() && is_same(job)))
+        let job = job.filter(|job| job.row.redriven_as().is_none() && is_same(job));
+        self.core.check_reach(job.iter().map(|job| job.queue.queue))?;
+        Ok(job)
     }
 }

@@ -11,7 +11,7 @@ use millpond_rules::job::{JobAction, JobBatchView, OnParentFailure, SentJob, Ver
 use millpond_rules::requests;
 
 use super::search::change::retry_members;
-use super::{id_in, paging_by_id, read, submit};
+use super::{PAGES_EXAMINED_MAX, id_in, paging_by_id, read, submit};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target, check_no_fields};
@@ -64,8 +64,15 @@ pub(crate) async fn list(
     parts: &Parts,
     _: Body,
 ) -> Result<Response, ApiError> {
-    let (after, size) = paging_by_id(&Query::of(&parts.uri, &["page_size", "page_token"])?, JOBS_MAX as u32)?;
-    let (views, next) = submit(app, target, requests::list_job_batches(after, size)).await?;
+    let (mut next, size) =
+        paging_by_id(&Query::of(&parts.uri, &["page_size", "page_token"])?, JOBS_MAX as u32)?;
+    let mut views = Vec::new();
+    for _ in 0..PAGES_EXAMINED_MAX {
+        (views, next) = submit(app, target, requests::list_job_batches(next, size)).await?;
+        if !views.is_empty() || next.is_none() {
+            break;
+        }
+    }
     let next_page_token = next.map(|id| id.to_string()).unwrap_or_default();
     Ok(respond(&JobBatchList { batches: views.iter().map(job_batch::batch).collect(), next_page_token }))
 }

@@ -12,7 +12,7 @@ use millpond_rules::job::{JobId, Members, OutputPage, Relation, Search};
 use millpond_rules::requests;
 
 use super::search::id_of;
-use super::{cut_page, id_in, paging_by_id, queue_of, submit};
+use super::{PAGES_EXAMINED_MAX, id_in, paging_by_id, queue_of, submit};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target};
@@ -21,6 +21,8 @@ use crate::routes::handlers::respond;
 
 /// The most flows in a page. All their jobs are read.
 const FLOWS_MAX: u32 = 50;
+/// The most flows that a request reads to find one within its reach.
+const EXAMINED_MAX: usize = 100;
 
 pub(crate) async fn list(
     app: &App,
@@ -28,14 +30,22 @@ pub(crate) async fn list(
     parts: &Parts,
     _: Body,
 ) -> Result<Response, ApiError> {
-    let (before, size) = paging_by_id(&Query::of(&parts.uri, &["page_size", "page_token"])?, FLOWS_MAX)?;
-    let mut ids = newest_flows(app, target, before.unwrap_or(JobId(u128::MAX)), size + 1).await?;
-    let next_page_token = cut_page(&mut ids, size, |id| id.to_string().into());
+    let (mut next, size) = paging_by_id(&Query::of(&parts.uri, &["page_size", "page_token"])?, FLOWS_MAX)?;
     let mut flows = Vec::new();
-    for id in ids {
-        let search = Search { flow: Some(id), contents: false, ..Search::default() };
-        flows.extend(flow::summary(id, &submit(app, target, requests::search_jobs(search)).await?));
+    for _ in 0..PAGES_EXAMINED_MAX.min(EXAMINED_MAX / size) {
+        let mut ids = newest_flows(app, target, next.unwrap_or(JobId(u128::MAX)), size + 1).await?;
+        let has_more = ids.len() > size;
+        ids.truncate(size);
+        next = ids.last().copied().filter(|_| has_more);
+        for id in ids {
+            let search = Search { flow: Some(id), contents: false, ..Search::default() };
+            flows.extend(flow::summary(id, &submit(app, target, requests::search_jobs(search)).await?));
+        }
+        if !flows.is_empty() || next.is_none() {
+            break;
+        }
     }
+    let next_page_token = next.map(|id| id.to_string()).unwrap_or_default();
     Ok(respond(&JobFlowList { flows, next_page_token }))
 }
 

@@ -6,11 +6,12 @@ use axum::http::header::CONNECTION;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::job::stream::FOLLOW;
-use millpond_api::response::JobsFollowed;
-use millpond_rules::job::Span;
+use millpond_api::response::{FollowError, JobNews, JobsFollowed};
+use millpond_rules::job::{FollowedJob, Span};
 use millpond_rules::requests;
 
 use super::{read, submit};
+use crate::access::reach;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::Target;
@@ -31,6 +32,11 @@ pub(crate) async fn follow(
         let jobs: Vec<_> = body.get("jobs").items().iter().map(job_stream::followed).collect();
         (jobs, job_input::span(body.get("wait")))
     };
+    // A poll serves many viewers, so one job of another queue must not fail it.
+    let refused: Vec<_> = jobs.iter().enumerate().filter_map(refusal).collect();
+    if !refused.is_empty() {
+        return Ok(respond(&JobsFollowed { jobs: refused }));
+    }
     // Each wait holds a connection. Viewers must poll rather than lock out the workers.
     let must_poll = wait.is_some() && app.observer.http.is_crowded();
     let wait = wait.filter(|_| !must_poll).unwrap_or(Span::ZERO);
@@ -47,4 +53,10 @@ pub(crate) async fn follow(
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     Ok(response)
+}
+
+fn refusal((index, job): (usize, &FollowedJob)) -> Option<JobNews> {
+    let error = ApiError::from(reach().check(&job.queue).err()?);
+    let error = FollowError { code: error.code().to_string(), detail: error.problem("").detail };
+    Some(JobNews { index, events: Vec::new(), done: None, error: Some(error) })
 }

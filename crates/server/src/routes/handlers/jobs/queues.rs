@@ -3,12 +3,13 @@
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
+use millpond_api::access::Role;
 use millpond_api::limits::PAGE_TOKEN_BYTES_MAX;
 use millpond_api::name::check_job_queue_id;
 use millpond_api::response::{BlockedKeyList, JobQueueList, JobsDeclared};
 use millpond_api::{ErrorCode, job as request};
 use millpond_rules::job::limits::KEY_BYTES_MAX;
-use millpond_rules::job::{JobQueueView, Supervise};
+use millpond_rules::job::{DeclareMode, JobQueueView, Supervise};
 use millpond_rules::queue::DeleteQueue;
 use millpond_rules::requests::{self, Request};
 
@@ -49,6 +50,9 @@ pub(crate) async fn declare(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let declare = job_declaration::declare(&request::declaration::DECLARE.parse(&body)?);
+    if declare.mode != DeclareMode::Ensure {
+        caller().require_role(&[Role::Worker], "a declaration whose mode is not ensure")?;
+    }
     let results = submit(app, target, requests::declare_queues(declare)).await?;
     for result in results.iter().filter(|own| own.created || own.changed) {
         audit_declaration(&caller(), target, &result.queue);

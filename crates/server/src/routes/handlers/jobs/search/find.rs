@@ -5,6 +5,7 @@ use std::ops::Range;
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
+use millpond_api::access::Role;
 use millpond_api::limits::PAGE_SIZE_DEFAULT;
 use millpond_api::response::{Job, JobCounts, JobList, Json};
 use millpond_api::shape::Parsed;
@@ -17,6 +18,7 @@ use millpond_rules::time::Timestamp;
 
 use super::pages::{Filter, Pages};
 use super::{containment, one};
+use crate::access::caller;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::Target;
@@ -121,6 +123,10 @@ pub(crate) async fn in_environment(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let body = request::FIND_ALL.parse(&body)?;
+    if body.get("ids").items().is_empty() || body.get("include_counts").flag() {
+        let roles = [Role::Worker, Role::Viewer, Role::Operator];
+        caller().require_role(&roles, "a search without ids, or with include_counts")?;
+    }
     find(app, target, body.get("queue").boxed(), None, &body, ENVIRONMENT_COMMANDS_MAX).await
 }
 
