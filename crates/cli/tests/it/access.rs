@@ -62,7 +62,6 @@ fn a_key_with_a_role_is_created_listed_and_confined() {
     let key = server.json_one("key-create", &flags);
     let secret = key["secret"].as_str().expect("a secret");
     assert!(server.run(&["key", "list"]).done().contains("sender+signal+cancel on ocr-*, without payloads"));
-    assert!(server.run(&["key", "create", "--scope", "admin", "--queue", "a"]).failed(2).contains("--queue"));
     server.run(&["job-queue", "create", "ocr-a"]).done();
     let id = run_with(&server, secret, &["job", "send", "ocr-a", "1"]).done().trim().to_owned();
     assert!(run_with(&server, secret, &["job", "show", "ocr-a", &id]).done().contains("$hidden"));

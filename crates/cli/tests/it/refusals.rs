@@ -150,6 +150,7 @@ fn usage_errors_are_reported_before_any_request() {
         (&["queue", "show", "mail", "--environment", "prod"], "orgs/{org}/projects/{project}/envs/{env}"),
         (&["queue", "show", "mail", "--server", "ftp://localhost"], "expected http://HOST:PORT"),
         (&["send", "mail"], "required"),
+        (&["key", "create", "--scope", "admin", "--queue", "a"], "cannot be used with '--queue"),
         (&["send", "mail", "1", "--file", "x"], "cannot be used with"),
         (&["send", "mail", "1", "--delay", "soon"], "expected a duration like 30s"),
         (&["send", "mail", "{}", "--events", "--file", "/nowhere/at/all"], "cannot be used with"),

@@ -177,7 +177,7 @@ async fn each_run_has_room_until_the_total_is_reached() {
     let large = json!({ "data": "x".repeat((64 << 10) - 2), "after": 1 });
     // The gap of the second run stands for the chunks of a step that does not run again.
     for (run, expected) in
-        [Some(json!(["again"])), Some(json!(["limit", "again"])), None, None].into_iter().enumerate()
+        [Some(json!(["again"])), Some(json!(["limit", "again"])), None, None, None].into_iter().enumerate()
     {
         assert_eq!(jobs.emit(&job, 2, json!(vec![&large; 129])).await["stream_full"], true);
         if run == 1 {
@@ -186,12 +186,13 @@ async fn each_run_has_room_until_the_total_is_reached() {
         jobs.end_run("release", &job, json!({})).await;
         job = jobs.next_job().await;
         let reply = jobs.emit(&job, 1, json!([{ "data": "again", "after": 1 }])).await;
-        assert_eq!(reply["stream_full"] == true, run == 3);
+        // Four runs store 509 chunks, which is just under the total.
+        assert_eq!(reply["stream_full"] == true, run == 4);
         if let Some(expected) = expected {
             assert_eq!(viewer.text(&jobs).await, expected);
         }
     }
-    assert!(jobs.get(&job["id"]).await["logs"][3].to_string().contains("32 MiB over all runs"));
+    assert!(jobs.get(&job["id"]).await["logs"][4].to_string().contains("32 MiB over all runs"));
 }
 
 #[tokio::test]
