@@ -19,8 +19,9 @@ use crate::operation::Entry;
 
 const HIDDEN_TEXT: &str = "[hidden]";
 
-/// Each call of a combined request has been filtered, and metrics have only names and numbers.
-const UNFILTERED_OPERATIONS: [&str; 2] = ["jobs.combine", "metrics"];
+/// Each call of a combined request has been filtered, metrics have only names and numbers, and the OpenAPI
+/// document is constant.
+const UNFILTERED_OPERATIONS: [&str; 3] = ["jobs.combine", "metrics", "openapi"];
 
 /// Returns whether the running handler's caller must not see applications' data.
 pub(crate) fn applies() -> bool {

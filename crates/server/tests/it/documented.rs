@@ -124,7 +124,7 @@ fn check_body(document: &Document, name: &str, response: &Value, reply: &Reply) 
     let media_type = reply.header("content-type");
     let schema = contents.get(media_type).map(|content| &content["schema"]);
     let schema = schema.unwrap_or_else(|| panic!("{name} as {media_type} is not documented"));
-    let validator = document.validator(&format!("{name} {media_type}"), schema);
+    let validator = document.validator(&schema.to_string(), schema);
     let text = String::from_utf8_lossy(&reply.body);
     let parsed = if media_type.contains("json") { reply.json() } else { json!(text) };
     let errors: Vec<_> =

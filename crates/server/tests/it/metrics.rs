@@ -196,7 +196,7 @@ async fn alerts_name_metrics_that_exist() {
         let histogram = name.strip_suffix("_bucket").unwrap_or(name);
         assert!(page.types.contains_key(*name) || page.types.get(histogram) == Some(&"histogram"), "{name}");
     }
-    assert_eq!(alerts.matches("- alert: ").count(), 13);
+    assert_eq!(alerts.matches("- alert: ").count(), 14);
     assert!(named.len() >= 5, "{named:?}");
 }
 

@@ -34,6 +34,7 @@ fn body_for(scene: &Scene, operation: &str) -> Value {
         "jobs.cancel" | "jobs.retry" => json!({ "ids": [jobs[0]] }),
         "jobs.combine" => json!({ "calls": [{ "queue": "q", "verb": "fetch", "body": {} }] }),
         "jobs.declare" => json!({ "mode": "ensure", "queues": [{ "queue": "q" }] }),
+        "jobs.find" => json!({ "ids": jobs.iter().take(10).collect::<Vec<_>>() }),
         "jobs.flow" => {
             json!({ "jobs": [{ "queue": "q", "ref": "a" }, { "queue": "q", "ref": "b", "depends_on": ["a"] }] })
         }

@@ -91,6 +91,7 @@ async fn every_operation_and_every_field_that_names_a_queue_obeys_every_role() {
     let scene = Scene::start().await;
     scene.fill("own", ID).await;
     scene.fill("alien", SECOND_ID).await;
+    scene.post("jobQueues?queue_id=own-ordered", json!({ "policy": "key_strict_fifo" })).await;
     let before = alien_state(&scene).await;
     let mut faults = Vec::new();
     for (is_limited, kind) in

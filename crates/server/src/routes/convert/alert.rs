@@ -3,8 +3,9 @@
 use millpond_api::shape::Parsed;
 use millpond_rules::alert::{AlertChange, AlertDelivery, AlertRow, AlertRule, AlertSettings};
 
+use super::job_input;
 use super::object::Object;
-use super::value::at;
+use super::value::{at, span};
 
 pub(crate) fn change(body: &Parsed<'_>) -> AlertChange {
     let list =
@@ -22,6 +23,9 @@ fn read_rule(body: &Parsed<'_>) -> AlertRule {
     rule.trigger = body.get("trigger").boxed();
     rule.backlog = body.get("backlog").number();
     rule.retry_depth = body.get("retry_depth").number();
+    rule.breaker = body.get("breaker").flag();
+    rule.failed_jobs = body.get("failed_jobs").number();
+    rule.no_worker = job_input::span(body.get("no_worker"));
     rule
 }
 
@@ -32,6 +36,9 @@ pub(crate) fn settings(own: &AlertSettings) -> String {
             .some("trigger", rule.trigger.as_deref())
             .some("backlog", rule.backlog)
             .some("retry_depth", rule.retry_depth)
+            .some("breaker", rule.breaker.then_some(true))
+            .some("failed_jobs", rule.failed_jobs)
+            .some("no_worker", rule.no_worker.map(span))
             .end()
     };
     Object::default()

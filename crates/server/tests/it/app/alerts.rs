@@ -1,5 +1,7 @@
 //! When alerts are raised and retried. Their delivery is tested with the real binary.
 
+mod jobs;
+
 use millpond_rules::Command;
 use millpond_rules::alert::{AlertCommand, Recipient};
 use serde_json::{Value, json};
@@ -103,6 +105,11 @@ async fn invalid_settings_are_refused_and_change_nothing() {
         (json!({ "webhook_url": "ftp://127.0.0.1/" }), 400, "invalid_field"),
         (json!({ "emails": ["a@example.com"], "rules": [{ "queue": "q" }] }), 400, "invalid_field"),
         (json!({ "rules": [{ "queue": "typo", "backlog": 1 }] }), 404, "queue_not_found"),
+        (json!({ "rules": [{ "breaker": false }] }), 400, "invalid_field"),
+        (json!({ "rules": [{ "failed_jobs": 0 }] }), 400, "invalid_field"),
+        (json!({ "rules": [{ "no_worker": "9s" }] }), 400, "invalid_field"),
+        (json!({ "rules": [{ "trigger": "hook", "breaker": true }] }), 400, "invalid_field"),
+        (json!({ "rules": [{ "queue": "q", "failed_jobs": 1 }] }), 400, "unsuited_resource"),
         (json!({ "rules": [{ "trigger": "typo", "backlog": 1 }] }), 404, "trigger_not_found"),
     ] {
         assert_eq!(world.patch("/v1/alertSettings", body).await.refusal(), refused(status, code));

@@ -62,6 +62,8 @@ impl Operation {
         for (name, parameter) in self.parameters() {
             let value = match (changed, name) {
                 (Some((Field::Parameter(own), queue)), _) if *own == name => queue,
+                (_, "queue_id") => "own-new",
+                (_, "job_queue") if self.id == "jobQueues.blockedKeys" => "own-ordered",
                 _ if parameter["required"] != true => continue,
                 (_, "queue") => "own-plain",
                 (_, "job" | "job_batch" | "flow") => ID,
@@ -96,7 +98,10 @@ impl Operation {
                 body["destination"] = json!("own-2")
             }
             "queues.create" if body.get("spec").is_some() => body["spec"]["max_deliveries"] = json!(1),
-            "queues.settle" => body["acks"] = json!([{ "message_id": "x", "lease_generation": 1 }]),
+            "jobQueues.unschedule" => body["key"] = json!("absent"),
+            "queues.settle" if body.get("sends").is_none() => {
+                body["acks"] = json!([{ "message_id": "x", "lease_generation": 1 }])
+            }
             _ => {}
         }
     }
