@@ -4,6 +4,7 @@
 //! [`AlertDispatch`] sends it. These types are non-exhaustive: start from `default()`. Rows are stored as JSON.
 
 pub(crate) mod dispatch;
+pub(crate) mod jobs;
 pub(crate) mod outbox;
 pub(crate) mod rules;
 pub(crate) mod state;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::job::Span;
 use crate::time::Timestamp;
 
 /// The most alerts kept. When that many are of the current day, further ones are dropped.
@@ -25,7 +27,7 @@ pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(15 * 60);
 pub const ATTEMPT_LEASE: Duration = Duration::from_secs(60);
 /// The most attempts in flight per environment.
 pub const ATTEMPTS_IN_FLIGHT_MAX: usize = 8;
-/// How long after a queue changes its backlog is checked.
+/// How long after a queue changes its backlog, breakers and workers are checked.
 pub const BACKLOG_CHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// Where alerts go, and the thresholds to watch. Without a recipient or webhook, none is raised.
@@ -52,6 +54,15 @@ pub struct AlertRule {
     pub backlog: Option<u64>,
     /// The delivery count of a message that raises an alert. At least 2.
     pub retry_depth: Option<u64>,
+    /// Whether a job queue's open circuit breaker raises an alert.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub breaker: bool,
+    /// The number of a queue's jobs that must fail for good in one UTC day to raise an alert. At least 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_jobs: Option<u64>,
+    /// How long a job queue must have work and no worker to raise an alert. From 10 s to 1 day.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub no_worker: Option<Span>,
 }
 
 /// What an alert is about.
@@ -70,6 +81,12 @@ pub enum AlertKind {
     /// An operator asked for it.
     #[default]
     Test,
+    /// A circuit breaker has opened; see [`AlertRule::breaker`].
+    BreakerOpen,
+    /// [`AlertRule::failed_jobs`] was reached.
+    JobsFailed,
+    /// [`AlertRule::no_worker`] was reached.
+    WorkerMissing,
 }
 
 impl AlertKind {
@@ -82,6 +99,9 @@ impl AlertKind {
             Self::QueueOpsCap => "queue_ops_cap",
             Self::RetryDepth => "retry_depth",
             Self::Test => "test",
+            Self::BreakerOpen => "breaker_open",
+            Self::JobsFailed => "jobs_failed",
+            Self::WorkerMissing => "worker_missing",
         }
     }
 }

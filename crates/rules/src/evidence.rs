@@ -5,6 +5,7 @@
 mod command;
 pub(crate) mod dispatch;
 mod features;
+mod grouping;
 pub(crate) mod health;
 pub(crate) mod histories;
 pub(crate) mod job_history;
@@ -25,6 +26,8 @@ pub use command::{
     Attention, Blocker, EvidenceCommand, EvidenceOutcome, Health, Overview, OverviewKind, OverviewQuery,
     OverviewTotals, Rates, Resolution, Trail, Whereabouts,
 };
+pub use grouping::error_group;
+pub(crate) use grouping::outage_group;
 pub use summary::with_summary;
 pub use traceback::python_exception;
 
@@ -202,6 +205,9 @@ pub struct EvidenceRow {
     pub receives_dead_letters: bool,
     /// Deliveries whose `entered` is at most this may have a history even though their counts were reset.
     pub restarted_through: Sequence,
+    /// A UTC day, and the number of jobs that failed for good on it while an alert rule counted them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) failed_jobs: Option<(i64, u64)>,
 }
 
 impl EvidenceRow {

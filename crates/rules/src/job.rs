@@ -7,6 +7,7 @@
 //! The structs are non-exhaustive: start from `default()`, then set the public fields.
 
 mod batch;
+mod breaker;
 mod declaration;
 pub(crate) mod due;
 pub(crate) mod fetch;
@@ -32,11 +33,14 @@ pub use batch::{
     AddMembers, BatchPlace, ExternalBatch, JobBatchRow, JobBatchState, JobBatchView, MemberCounts, NewBatch,
     NewMember, Verdict,
 };
+pub use breaker::{BreakerState, BreakerView, Breakers, CircuitBreaker};
 pub use declaration::{
     Declaration, Declare, DeclareMode, Declared, DeclaredTask, QueueDeclaration, QueueOptions, Setting,
     SettingSet,
 };
 pub use fetch::rate::RateLimit;
+pub use fetch::rate::named::{LimitRow, LimitSettings, LimitView};
+pub use fetch::rate::parking::aside::Aside;
 pub use flow::{FlowMember, FlowPlace, Members, OnParentFailure};
 pub use follow::successor::JobIdentity;
 pub use follow::{FollowCursor, FollowedJob, JobEvent, JobNews, Position};

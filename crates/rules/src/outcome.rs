@@ -255,7 +255,7 @@ pub enum Rejection {
     },
     /// The limit on queues or topics, on one topic's groups or partitions, or on the app's operations is reached.
     QueueLimit {
-        /// `queues`, `topics`, `groups`, `partitions` or [`crate::app::limits::DAILY_OPERATIONS`].
+        /// `queues`, `topics`, `groups`, `partitions`, `limits` or [`crate::app::limits::DAILY_OPERATIONS`].
         what: &'static str,
         /// The limit.
         limit: usize,
@@ -335,6 +335,12 @@ pub enum Rejection {
     JobConflict(JobId, Refusal),
     /// This job is no longer in the attempt that a step names.
     JobStale(JobId),
+    /// This limit cannot be deleted, because this queue uses it.
+    LimitInUse(Box<str>, Box<str>),
+    /// No limit has this name.
+    LimitNotFound(Box<str>),
+    /// The command concerns this limit outside its reach.
+    LimitOutOfReach(Box<str>),
     /// No alert can be raised: none has a recipient, or the day's limit is reached.
     NoAlert,
     /// The environment's app has this other name.

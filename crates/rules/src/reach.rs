@@ -13,15 +13,43 @@ use crate::id::QueueNumber;
 use crate::outcome::Rejection;
 use crate::state::Core;
 
-/// The queues that a client may use. Default: all, and topics too.
+/// The queues and named limits that a client may use. Default: all, and topics too.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Reach(Option<Arc<[String]>>);
+pub struct Reach(Option<Arc<Patterns>>);
+
+#[derive(PartialEq, Eq, Debug)]
+struct Patterns {
+    queues: Vec<String>,
+    limits: Vec<String>,
+}
+
+fn matches_any(patterns: &[String], name: &str) -> bool {
+    patterns
+        .iter()
+        .any(|pattern| pattern.strip_suffix('*').map_or(name == pattern, |prefix| name.starts_with(prefix)))
+}
 
 impl Reach {
     /// Returns the queues that match a pattern, which is a name or a prefix and `*`.
     #[must_use]
     pub fn only(patterns: &[String]) -> Self {
-        Self(Some(patterns.into()))
+        Self(Some(Arc::new(Patterns { queues: patterns.into(), limits: Vec::new() })))
+    }
+
+    /// Returns these queues with the limits that match a pattern.
+    #[must_use]
+    pub fn with_limits(self, patterns: &[String]) -> Self {
+        Self(self.0.map(|own| Arc::new(Patterns { queues: own.queues.clone(), limits: patterns.into() })))
+    }
+
+    /// Returns whether a named limit is within it.
+    #[must_use]
+    pub fn contains_limit(&self, name: &str) -> bool {
+        self.0.as_ref().is_none_or(|patterns| matches_any(&patterns.limits, name))
+    }
+
+    pub(crate) fn check_limit(&self, name: &str) -> Result<(), Rejection> {
+        if self.contains_limit(name) { Ok(()) } else { Err(Rejection::LimitOutOfReach(name.into())) }
     }
 
     /// Returns whether it has patterns.
@@ -33,10 +61,7 @@ impl Reach {
     /// Returns whether a name is within it. No pattern matches a topic or a group, whose names have slashes.
     #[must_use]
     pub fn contains(&self, name: &str) -> bool {
-        let matches = |pattern: &String| {
-            pattern.strip_suffix('*').map_or(name == pattern, |prefix| name.starts_with(prefix))
-        };
-        self.0.as_ref().is_none_or(|patterns| !name.contains('/') && patterns.iter().any(matches))
+        self.0.as_ref().is_none_or(|patterns| !name.contains('/') && matches_any(&patterns.queues, name))
     }
 
     /// Checks a name, whether or not its queue exists.
@@ -51,7 +76,7 @@ impl Reach {
 impl fmt::Display for Reach {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Some(patterns) => formatter.write_str(&patterns.join(", ")),
+            Some(patterns) => formatter.write_str(&patterns.queues.join(", ")),
             None => formatter.write_str("*"),
         }
     }

@@ -9,7 +9,7 @@ use crate::app::{AppRow, BatchRow, VersionRow};
 use crate::evidence::EvidenceRow;
 use crate::id::{QueueNumber, Sequence, Uid};
 use crate::job::worker::{FetchKey, FetchRow};
-use crate::job::{JobEntry, JobKey, JobQueueRow, ScheduleRow, Span};
+use crate::job::{JobEntry, JobKey, JobQueueRow, LimitRow, ScheduleRow, Span};
 use crate::time::Timestamp;
 use crate::topic::event::SubscriptionSpec;
 
@@ -38,6 +38,8 @@ pub enum Record {
     Job(JobEntry),
     /// The settings of a job queue.
     JobQueue(Arc<JobQueueRow>),
+    /// A named limit.
+    Limit(Arc<LimitRow>),
     /// How long samples of statistics are kept.
     SampleRetention(Span),
     /// A schedule.
@@ -73,6 +75,8 @@ pub enum RecordKey {
     Job(JobKey),
     /// [`JobQueueRow::queue`].
     JobQueue(QueueNumber),
+    /// [`LimitRow::name`].
+    Limit(Box<str>),
     /// There is one per environment.
     SampleRetention,
     /// [`ScheduleRow::id`].
@@ -99,6 +103,7 @@ impl Record {
             Self::Fetch(row) => RecordKey::Fetch(row.key()),
             Self::Job(entry) => RecordKey::Job(entry.key.clone()),
             Self::JobQueue(row) => RecordKey::JobQueue(row.queue),
+            Self::Limit(row) => RecordKey::Limit(row.name.clone()),
             Self::SampleRetention(_) => RecordKey::SampleRetention,
             Self::Schedule(row) => RecordKey::Schedule(row.id()),
             Self::Subscription(row) => RecordKey::Subscription(row.id.clone()),

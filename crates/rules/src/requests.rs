@@ -19,9 +19,9 @@ use crate::job::worker::{Cancellation, Watch, WorkerCommand, WorkerId, WorkerOut
 use crate::job::{
     AddMembers, ChildPage, ChildQuery, Declare, Declared, Fetch, Find, FlowJob, FlowMember, FollowedJob,
     GroupCounts, JobAction, JobBatchView, JobCommand, JobId, JobNews, JobOutcome, JobQueueChange,
-    JobQueueView, JobStep, JobView, Members, NewBatch, NewCall, NewJob, NewReport, NewSchedule, NewSignal,
-    NewStep, OutputPage, Policy, Redrive, Redriven, Relation, ScheduleRow, Search, Searched, SentJob,
-    SettleJobs, Signalled, Span, StartTime, StepPage, StepStored, Supervise, UpdateJobs,
+    JobQueueView, JobStep, JobView, LimitSettings, LimitView, Members, NewBatch, NewCall, NewJob, NewReport,
+    NewSchedule, NewSignal, NewStep, OutputPage, Policy, Redrive, Redriven, Relation, ScheduleRow, Search,
+    Searched, SentJob, SettleJobs, Signalled, Span, StartTime, StepPage, StepStored, Supervise, UpdateJobs,
 };
 use crate::outcome::Outcome;
 use crate::queue::{
@@ -163,8 +163,21 @@ requests! { [Job]
     get_job_queue(name: Box<str>) -> JobQueueView = JobCommand::GetQueue(name), JobOutcome::Queue(view) => *view;
     group_waits(queue: Box<str>, groups: Vec<Box<str>>) -> Vec<Option<Duration>> =
         JobCommand::GroupWaits(queue, groups), JobOutcome::Waits(waits) => waits;
+    close_breaker(queue: Box<str>, group: Option<Box<str>>) -> JobQueueView =
+        JobCommand::CloseBreaker(queue, group), JobOutcome::Queue(view) => *view;
     hold_job_queue(name: Box<str>, until: Option<StartTime>) -> JobQueueView =
         JobCommand::Hold(name, until), JobOutcome::Queue(view) => *view;
+    hold_job_group(queue: Box<str>, group: Box<str>, until: Option<StartTime>) -> JobQueueView =
+        JobCommand::HoldGroup(queue, group, until), JobOutcome::Queue(view) => *view;
+    hold_limit_of(queue: Box<str>, until: Option<StartTime>) -> JobQueueView =
+        JobCommand::HoldLimitOf(queue, until), JobOutcome::Queue(view) => *view;
+    hold_limit(name: Box<str>, group: Option<Box<str>>, until: Option<StartTime>) -> LimitView =
+        JobCommand::HoldLimit(name, group, until), JobOutcome::Limits(mut views) => views.pop()?;
+    put_limit(name: Box<str>, settings: LimitSettings) -> LimitView =
+        JobCommand::PutLimit(name, settings), JobOutcome::Limits(mut views) => views.pop()?;
+    get_limit(name: Box<str>) -> LimitView = JobCommand::GetLimit(name), JobOutcome::Limits(mut views) => views.pop()?;
+    list_limits() -> Vec<LimitView> = JobCommand::ListLimits, JobOutcome::Limits(views) => views;
+    delete_limit(name: Box<str>) -> () = JobCommand::DeleteLimit(name), JobOutcome::Done => ();
     list_job_batches(after: Option<JobId>, limit: usize) -> (Vec<JobBatchView>, Option<JobId>) =
         JobCommand::ListBatches(after, limit), JobOutcome::Batches(views, next) => (views, next);
     list_job_groups(queue: Box<str>, after: Option<Box<str>>, limit: usize) -> Vec<(Box<str>, GroupCounts)> =
@@ -200,7 +213,10 @@ requests! { [Job]
     settle_each_job(jobs: Vec<(Box<str>, JobId, JobAction)>) -> Vec<JobId> =
         JobCommand::SettleEach(jobs), JobOutcome::Affected(ids, _) => ids;
     settle_jobs(queue: Box<str>, settle: SettleJobs) -> Vec<JobId> =
-        JobCommand::Settle(queue, settle), JobOutcome::Affected(ids, _) => ids;
+        JobCommand::Settle(queue, settle), JobOutcome::Affected(ids, _) | JobOutcome::Refunded(ids, _) => ids;
+    settle_jobs_with_refunds(queue: Box<str>, settle: SettleJobs) -> (Vec<JobId>, Vec<JobId>) =
+        JobCommand::Settle(queue, settle),
+        JobOutcome::Affected(ids, _) => (ids, Vec::new()), JobOutcome::Refunded(ids, refunded) => (ids, refunded);
     signal_job(queue: Box<str>, signal: NewSignal) -> Signalled =
         JobCommand::Signal(queue, Box::new(signal)), JobOutcome::Signalled(outcome) => outcome;
     list_steps(queue: Box<str>, job: JobId, from: u32) -> Option<StepPage> =

@@ -55,14 +55,24 @@ impl Outcome {
     /// # Panics
     /// If either is a rejection.
     pub fn join(&mut self, next: Self) {
+        if let (Self::Job(JobOutcome::Affected(ids, _)), Self::Job(JobOutcome::Refunded(..))) =
+            (&mut *self, &next)
+        {
+            *self = Self::Job(JobOutcome::Refunded(std::mem::take(ids), Vec::new()));
+        }
         match (self, next) {
             (
                 Self::Evidence(EvidenceOutcome::Resolved(count)),
                 Self::Evidence(EvidenceOutcome::Resolved(more)),
             ) => *count += more,
-            (Self::Job(JobOutcome::Affected(ids, _)), Self::Job(JobOutcome::Affected(more, _))) => {
-                ids.extend(more)
+            (Self::Job(JobOutcome::Refunded(ids, refunded)), Self::Job(JobOutcome::Refunded(more, also))) => {
+                ids.extend(more);
+                refunded.extend(also);
             }
+            (
+                Self::Job(JobOutcome::Affected(ids, _) | JobOutcome::Refunded(ids, _)),
+                Self::Job(JobOutcome::Affected(more, _)),
+            ) => ids.extend(more),
             (Self::Job(JobOutcome::Redriven(results)), Self::Job(JobOutcome::Redriven(more))) => {
                 results.extend(more);
             }

@@ -370,7 +370,10 @@ impl Environment {
     /// again would give those jobs a grace period without an outage.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.is_quiet() && !self.core.has_uploads_or_readers() && !self.core.has_active_jobs()
+        self.is_quiet()
+            && !self.core.has_uploads_or_readers()
+            && !self.core.has_active_jobs()
+            && !self.core.awaits_worker()
     }
 
     /// Returns whether no commands, I/O or responses are pending.

@@ -41,6 +41,7 @@ impl Core {
         self.check_daily_usage(stamp);
         self.check_retry_depths(stamp);
         self.check_backlogs(stamp);
+        self.check_job_queues(stamp);
         self.dispatch_due_alerts(stamp.now);
     }
 
@@ -56,7 +57,7 @@ impl Core {
         if settings != **old {
             self.alerts.settings = Arc::new(settings);
             self.batch.records.insert(RecordKey::AlertSettings);
-            self.check_all_backlogs();
+            self.check_all_queues();
             self.retry_alerts_now(stamp.now);
         }
         Ok(AlertOutcome::Settings(Arc::clone(&self.alerts.settings)))
@@ -64,8 +65,11 @@ impl Core {
 
     /// Checks that a rule's subject exists, because a rule with a misspelt name would never fire.
     fn check_rule(&self, rule: &AlertRule) -> Result<(), Rejection> {
-        if rule.backlog.is_none() && rule.retry_depth.is_none() {
-            return Err(Rejection::out_of_range("rules", "no threshold", "backlog, retry_depth or both"));
+        if rule.watches_jobs() {
+            self.check_job_rule(rule)?;
+        } else if rule.backlog.is_none() && rule.retry_depth.is_none() {
+            let expected = "backlog, retry_depth, breaker, failed_jobs or no_worker";
+            return Err(Rejection::out_of_range("rules", "no threshold", expected));
         }
         check_range("rules.backlog", rule.backlog.unwrap_or(1), 1, u32::MAX.into())?;
         check_range("rules.retry_depth", rule.retry_depth.unwrap_or(2), 2, u32::MAX.into())?;

@@ -26,7 +26,7 @@ impl Core {
         message: impl FnOnce() -> String,
     ) -> Option<Arc<AlertRow>> {
         let today = stamp.now.day();
-        let is_repeat = || self.alerts.raised.get(&(kind, subject.into())) == Some(&today);
+        let is_repeat = || self.alerts.was_raised(kind, subject, stamp.now);
         let is_on = self.alerts.is_on() && !self.is_server_paused();
         if !is_on || kind != AlertKind::Test && is_repeat() && !planted!(AlertRepeated) {
             return None;

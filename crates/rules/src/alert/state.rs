@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::alert::jobs::JobChecks;
 use crate::alert::{
     ATTEMPTS_IN_FLIGHT_MAX, AlertDispatch, AlertKind, AlertRow, AlertSettings, BACKLOG_CHECK_DELAY,
 };
@@ -30,11 +31,17 @@ pub(crate) struct Alerts {
     pub(crate) check_at: Option<Timestamp>,
     /// The highest delivery count that each queue or cursor has granted in this batch, and its message.
     pub(crate) deepest: BTreeMap<QueueNumber, (u32, MessageId)>,
+    pub(crate) job_checks: JobChecks,
 }
 
 impl Alerts {
     pub(crate) fn is_on(&self) -> bool {
         !self.settings.emails.is_empty() || self.settings.webhook_url.is_some()
+    }
+
+    /// Returns whether an alert was already raised on the day of `now`.
+    pub(super) fn was_raised(&self, kind: AlertKind, subject: &str, now: Timestamp) -> bool {
+        self.raised.get(&(kind, subject.into())) == Some(&now.day())
     }
 
     /// Replaces or removes an alert in memory.
@@ -60,10 +67,23 @@ impl Alerts {
         }
     }
 
+    /// Schedules a check of a queue's breakers and workers, after any change of its counts or settings.
+    pub(crate) fn note_touched(&mut self, queue: QueueNumber, now: Timestamp) {
+        if self.settings.rules.iter().any(|rule| rule.breaker || rule.no_worker.is_some()) {
+            self.job_checks.schedule(queue, now.plus(BACKLOG_CHECK_DELAY));
+        }
+    }
+
     pub(crate) fn next_due(&self) -> Option<Timestamp> {
         let has_room = self.in_flight.len() < ATTEMPTS_IN_FLIGHT_MAX;
         let attempt = self.due.first().filter(|_| has_room).map(|(at, _)| *at);
-        self.in_flight.values().copied().chain(attempt).chain(self.check_at).min()
+        self.in_flight
+            .values()
+            .copied()
+            .chain(attempt)
+            .chain(self.check_at)
+            .chain(self.job_checks.next_due())
+            .min()
     }
 }
 
@@ -78,9 +98,10 @@ impl Core {
         std::mem::take(&mut self.alerts.dispatches)
     }
 
-    /// Schedules a check of every backlog.
-    pub(crate) fn check_all_backlogs(&mut self) {
+    /// Schedules a check of every queue.
+    pub(crate) fn check_all_queues(&mut self) {
         self.queues.keys().for_each(|queue| self.alerts.note_changed(*queue, self.environment.stamp));
+        self.jobs.queues.keys().for_each(|queue| self.alerts.note_touched(*queue, self.environment.stamp));
     }
 
     /// Notes a redelivery for the rules on retry depth.

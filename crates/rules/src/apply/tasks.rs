@@ -115,6 +115,10 @@ impl Core {
             }
             Task::Schedules if self.is_server_paused() => Err(Stop::Watch),
             Task::Backlog(queue) => self.continue_pass(queue, stamp),
+            Task::Breakers(queue) => {
+                self.advance_breakers(queue, stamp.now);
+                Ok(())
+            }
             Task::Call(id) => self.run_call(id, stamp),
             Task::Cancel(queue) => {
                 self.cancel_queued_jobs(queue, stamp).and_then(|()| self.cancel_members(queue, stamp))
@@ -127,6 +131,7 @@ impl Core {
                 reads if reads.is_empty() => Ok(()),
                 reads => Err(Stop::Needs(reads)),
             },
+            Task::Limit(limit) => self.slide_limit(limit, stamp),
             Task::Quarantine => self.run_quarantine(stamp),
             Task::Rates(queue) => self.slide_rate_windows(queue, stamp),
             Task::Sample => self.sample_changed(stamp),
@@ -140,6 +145,10 @@ impl Core {
                 Ok(())
             }
             Task::Sweep => self.sweep_job_entries(stamp),
+            Task::Turns => {
+                self.review_claims(stamp.now);
+                Ok(())
+            }
             Task::Undo => self.undo_job_leases(stamp),
             Task::Wake(queue) => self.wake_workers(queue, stamp),
         }

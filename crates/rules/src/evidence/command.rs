@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use super::{Attempt, LastFailure, Loss, LostMessage};
 use crate::id::MessageId;
-use crate::job::{CallLink, JobBatchRow, JobId, JobQueueView, JobState, RateLimit, Successor};
+use crate::job::{
+    BreakerView, CallLink, JobBatchRow, JobId, JobQueueView, JobState, JobWhy, RateLimit, Successor,
+};
 use crate::queue::{DeliveryRow, MessageRef, QueueView};
 use crate::time::Timestamp;
 
@@ -95,6 +97,8 @@ pub enum Blocker {
     Gone,
     /// This group, which is the job's, has reached its rate limit.
     GroupRate(Box<str>, RateLimit),
+    /// The job's named limit, or the hold of its group.
+    Limited(JobWhy),
     /// The queue, ID and state of a parent that has not completed.
     Parent(Box<str>, JobId, JobState),
     /// A worker released the job with a delay, and its log ends with this line.
@@ -105,6 +109,8 @@ pub enum Blocker {
     WorkerMissing(Box<str>, Timestamp),
     /// The job waits for a call, and this path leads to the descendant that holds it up.
     Call(Vec<CallLink>),
+    /// A circuit breaker is open, or has no room while it recovers.
+    Breaker(Box<BreakerView>),
 }
 
 /// A message's current location or outcome.
@@ -153,6 +159,8 @@ pub struct Health {
     pub losses: Vec<Loss>,
     /// Its latest failure, if that is recent.
     pub last_failure: Option<LastFailure>,
+    /// Whether it has no circuit breaker, and its latest failures would have opened one.
+    pub suggests_breaker: bool,
     /// Its backlog in recent samples, oldest first. Only an overview has this and the following fields.
     pub trend: Vec<u64>,
     /// The reasons why its work is stuck or failing now.

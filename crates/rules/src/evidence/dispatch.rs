@@ -166,7 +166,9 @@ impl Transaction<'_> {
                 self.first_debounced(&job)?.map(|first| Blocker::Debounced(first.row.id))
             }
             Some(job) if job.delivery.state == DeliveryState::Ready => {
-                self.limited_group(&job)?.map(|(group, limit)| Blocker::GroupRate(group, limit))
+                let gated = self.job_gate_why(&job.queue, &job)?.map(Blocker::Limited);
+                let gated = gated.or(self.breaker_holding(&job)?.map(Blocker::Breaker));
+                gated.or(self.limited_group(&job)?.map(|(group, limit)| Blocker::GroupRate(group, limit)))
             }
             Some(job) if job.delivery.state == DeliveryState::Delayed && job.row.snoozed => self
                 .report_of(&job)?

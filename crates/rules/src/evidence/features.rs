@@ -14,6 +14,7 @@ impl Core {
         let reaches_topics = !self.reach.is_limited();
         let features = [
             ("jobs", queues().next().is_some()),
+            ("limits", self.live_limits().any(|limit| self.reach.contains_limit(&limit.name))),
             ("pools", queues().any(|row| is_pool(row))),
             ("schedules", self.jobs.schedules.values().any(|row| self.reach.contains(&row.queue))),
             ("subscriptions", reaches_topics && self.subscriptions.len() > 0),
@@ -24,7 +25,7 @@ impl Core {
     }
 
     /// Returns whether a queue holds the failure records of work pools, or the notifications of one.
-    pub(super) fn is_internal(&self, name: &str) -> bool {
+    pub(crate) fn is_internal(&self, name: &str) -> bool {
         let pool = name.strip_suffix("~done").and_then(|pool| self.jobs.queues.get(&self.number_of(pool)?));
         name == "workpool~failures" || pool.is_some_and(|row| is_pool(row))
     }

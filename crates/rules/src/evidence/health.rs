@@ -154,6 +154,7 @@ impl Core {
                 last_failure: self
                     .recent_failure(queue, stamp)
                     .map(|(last, in_a_row)| LastFailure { in_a_row, ..last.clone() }),
+                suggests_breaker: self.suggests_breaker(queue) && self.recent_failure(queue, stamp).is_some(),
                 trend: Vec::new(),
                 urgent: Vec::new(),
                 blocking_job: None,
@@ -188,8 +189,8 @@ impl Core {
             Why::HeldByTransactions { .. } | Why::NoDeployment { .. } | Why::TargetDown { .. } => true,
             _ => false,
         };
-        let is_failing =
-            self.recent_failure(queue, stamp).is_some_and(|(_, in_a_row)| in_a_row >= FAILING_FROM);
+        let is_failing = self.has_open_breaker(queue.number(), stamp.now)
+            || self.recent_failure(queue, stamp).is_some_and(|(_, in_a_row)| in_a_row >= FAILING_FROM);
         let mut losses = self.evidence.get(&queue.number()).into_iter().flat_map(|row| &row.losses);
         let has_lost =
             losses.any(|loss| loss.kind != LossKind::Purged && stamp.now.since(loss.last_at) < RECENT);

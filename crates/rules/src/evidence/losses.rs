@@ -15,7 +15,7 @@ pub(super) type ExpiredInLog = (QueueNumber, LogNumber, MessageId);
 
 impl Core {
     /// Returns a queue's evidence for writing, or `None` if none is recorded.
-    pub(super) fn evidence_mut(&mut self, queue: QueueNumber) -> Option<&mut EvidenceRow> {
+    pub(crate) fn evidence_mut(&mut self, queue: QueueNumber) -> Option<&mut EvidenceRow> {
         if !self.jobs.statistics.enabled || self.queues.get(&queue).is_none_or(|own| own.row.deleted) {
             return None;
         }
@@ -85,6 +85,7 @@ impl Core {
 
     /// Removes the error of a deleted job from its queue's latest failure, because it can quote the job's data.
     pub(crate) fn forget_error(&mut self, queue: QueueNumber, message: MessageId) {
+        self.forget_breaker_error(queue, message);
         let last = self.evidence.get(&queue).and_then(|row| row.last_failure.as_ref());
         if last.is_some_and(|last| last.message == message)
             && let Some(last) = self.evidence_mut(queue).and_then(|row| row.last_failure.as_mut())

@@ -70,9 +70,10 @@ impl Core {
             matches!(loss.kind, LossKind::Dropped | LossKind::Expired)
                 && stamp.now.since(loss.last_at) < WINDOW
         });
+        let is_failing = self.has_just_failed(number, stamp) || self.has_open_breaker(number, stamp.now);
         let reasons = [
             (Attention::Stalled, has(Attention::Stalled) || is_abandoned),
-            (Attention::Failing, has(Attention::Failing) && self.has_just_failed(number, stamp)),
+            (Attention::Failing, has(Attention::Failing) && is_failing),
             (Attention::Lost, is_losing),
             (Attention::Paused, has(Attention::Paused) && counters.ready > 0),
         ];

@@ -7,6 +7,7 @@
 mod backlog;
 mod declare;
 mod jobs;
+mod limits;
 mod options;
 mod renewal;
 mod revisions;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::backlog::Pass;
 pub use self::declare::{Declare, DeclareMode, Declared, QueueDeclaration};
+pub(crate) use self::limits::LimitDeclarers;
 pub use self::options::{QueueOptions, Setting, SettingSet};
 pub(crate) use self::renewal::Declarers;
 use self::revisions::Revisions;

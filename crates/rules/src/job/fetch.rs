@@ -7,6 +7,7 @@ pub(crate) mod serve;
 use std::ops::Bound::Included;
 use std::sync::Arc;
 
+use super::breaker::ProbedScopes;
 use super::transaction::{Job, Tally, Transaction};
 use crate::apply::Step;
 use crate::id::{LeaseGeneration, Sequence};
@@ -48,19 +49,23 @@ pub(crate) type Fetched = (Vec<JobView>, Option<JobWhy>);
 impl Transaction<'_> {
     pub(crate) fn fetch(&mut self, queue: &Arc<JobQueueRow>, fetch: &Fetch) -> Step<Fetched> {
         let open = self.core.queues.get(&queue.queue).filter(|queue| !self.core.is_paused(queue));
+        let open = open.filter(|_| self.core.limit_hold(queue, self.now).is_none());
         let (free, places) =
             (open.map_or(0, QueueState::room), || self.core.jobs.places.in_queue(queue.queue));
         let room = free.saturating_sub(places().count() as u64);
         let mut why = places().next().filter(|_| room == 0 && free > 0).map(Place::why);
         let skips_resumes = queue.resumes_despite_rate(self.now);
         let room = if skips_resumes { room } else { room.min(self.starts_allowed(queue)?) };
+        let room = room.min(self.breaker_room(queue, None)?);
         let most = fetch.max_jobs.min(usize::try_from(room).unwrap_or(usize::MAX));
+        self.turn.is_closed = room == 0;
         let mut walks = vec![Walk::new(queue, JobIndex::Ready, fetch)];
         walks.extend(fetch.ignore_start.then(|| Walk::new(queue, JobIndex::Deferred, fetch)));
         let (mut leased, mut bytes, mut output_bytes, mut seen) = (Vec::new(), 0, 0, 0);
         let mut last_resumed = None;
+        let mut probed = ProbedScopes::new();
         let mut advance = |transaction: &mut Self, ahead| {
-            if skips_resumes && transaction.starts_allowed(queue)? == 0 {
+            if transaction.turn.is_blocked || skips_resumes && transaction.starts_allowed(queue)? == 0 {
                 transaction.next_resumed(queue, fetch, &mut last_resumed, ahead)
             } else {
                 transaction.next_candidate(&mut walks, ahead)
@@ -72,7 +77,7 @@ impl Transaction<'_> {
             let ahead = PREFETCH.max(most).max(seen);
             let Some(candidate) = advance(self, ahead)? else { break };
             seen += 1;
-            match self.try_lease(queue, candidate, fetch, &mut why) {
+            match self.lease_or_probe(queue, candidate, fetch, &mut why, &mut probed) {
                 Ok(Some(job)) => {
                     bytes += job.size_bytes();
                     output_bytes += if fetch.outputs || job.is_handling_failure() {
@@ -86,6 +91,7 @@ impl Transaction<'_> {
                 }
                 // The cancellation of a batch will clear the way sooner than each fetch could.
                 Ok(None) if why == Some(JobWhy::Cancelling) && seen - leased.len() >= PREFETCH => break,
+                Ok(None) if self.has_turn_ended(queue) => break,
                 Ok(None) => {}
                 Err(missed) => {
                     self.prefetch(queue, candidate, advance, ahead);
@@ -139,6 +145,7 @@ impl Transaction<'_> {
             active.delivery.state = DeliveryState::Leased;
             self.prefetch_save(&job, &active);
             self.prefetch_group_rate(&job);
+            self.prefetch_gate(&job);
             let Some(lane) = job.lane().filter(|_| !job.is_fifo()) else { continue };
             for follower in self.refs(&lane, Some(job.place()), per_lane).unwrap_or_default() {
                 _ = self.load(queue, follower);
@@ -146,7 +153,7 @@ impl Transaction<'_> {
         }
     }
 
-    fn try_lease(
+    pub(super) fn try_lease(
         &mut self,
         queue: &Arc<JobQueueRow>,
         candidate: JobRef,
@@ -197,6 +204,9 @@ impl Transaction<'_> {
             return Ok(None);
         }
         let leased = self.leased(&job, fetch);
+        if queue.is_gated() && self.stops_at_gate(&job, &leased)? {
+            return Ok(None);
+        }
         if self.save(Some(&job), Some(&leased))?.is_some() {
             if why.is_none() {
                 *why = Some(self.why_key_is_busy(&job)?);
@@ -213,6 +223,7 @@ impl Transaction<'_> {
         leased.catch_up();
         leased.forget_suspension(self.now);
         leased.end_resumption();
+        leased.end_aside();
         if leased.row.settings.heartbeat.is_some() {
             leased.edit().grace = fetch.grace;
         }

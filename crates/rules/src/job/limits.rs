@@ -87,8 +87,18 @@ pub const HELD_WITHOUT_SPACE: Span = Span::seconds(30);
 pub const RATE_MAX: u32 = 1_000_000;
 /// The longest window of a rate limit.
 pub const RATE_WINDOW_MAX: Span = Span::seconds(31 * DAY);
-/// The longest hold of a queue.
+/// The longest hold of a queue, a group or a limit.
 pub const HOLD_MAX: Span = Span::seconds(14 * DAY);
+/// The most held groups that a queue or a limit shows.
+pub const HELD_GROUPS_SHOWN: usize = 100;
+/// The highest cost of a job, and the highest maximum of a named limit.
+pub const COST_MAX: u64 = 1_000_000_000_000;
+/// The most named limits in an environment.
+pub const LIMITS_MAX: usize = 1_000;
+/// How long a queue keeps its turn at a named limit after its last worker has stopped waiting.
+pub const CLAIM_AFTER_WAIT: Duration = Duration::from_secs(1);
+/// The same after a fetch that does not wait, so that a worker which polls has its turn too.
+pub const CLAIM_AFTER_POLL: Duration = Duration::from_secs(5);
 /// The largest progress value.
 pub const PROGRESS_BYTES_MAX: usize = 4 << 10;
 /// The length at which a log line is truncated.

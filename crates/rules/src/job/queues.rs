@@ -7,16 +7,17 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::request::check::{check_annotations, check_fairness, check_queue_name, check_span, check_text};
+use super::fetch::rate::holds::{HeldGroups, HoldScope};
+use super::request::check::{check_annotations, check_fairness, check_queue_name, check_text};
 use super::transaction::Transaction;
 use crate::apply::Step;
 use crate::evidence::Blocker;
 use crate::id::{QueueNumber, Sequence};
-use crate::job::limits::{EVENTS_MAX, HOLD_MAX, JOBS_MAX, NAME_BYTES_MAX, WARNING_SIZE_DEFAULT};
+use crate::job::limits::{EVENTS_MAX, JOBS_MAX, NAME_BYTES_MAX, WARNING_SIZE_DEFAULT};
 use crate::job::statistics::Sample;
 use crate::job::{
     EventTimes, IndexKey, JobCounts, JobId, JobIndex, JobKey, JobOutcome, JobQueueChange, JobQueueRow,
-    JobQueueView, JobWhy, Policy, SettingSet, Span, StartTime,
+    JobQueueView, JobWhy, Policy, SettingSet, StartTime,
 };
 use crate::limits::LEASED_MAX;
 use crate::outcome::Rejection;
@@ -35,6 +36,7 @@ struct Status {
     waiting: u64,
     stuck: Option<(JobId, Blocker)>,
     active_keys: Vec<Box<str>>,
+    held_groups: HeldGroups,
     why: Option<JobWhy>,
     last_sample: Option<Arc<Sample>>,
 }
@@ -62,6 +64,7 @@ impl Core {
         check_queue_name(name)?;
         let blank = JobQueueRow { policy, fair: change.fair.unwrap_or_default(), ..self.blank_job_queue() };
         let new = self.operated(name, &blank, change)?;
+        self.check_queue_cost(&blank, &new.row)?;
         if self.number_of(name).is_some() {
             return Err(Rejection::QueueAlreadyExists { name: name.into() }.into());
         }
@@ -112,11 +115,13 @@ impl Core {
         change.annotations.as_ref().map_or(Ok(()), check_annotations)?;
         check_range("concurrency_max", change.concurrency_max.flatten().unwrap_or(1), 1, LEASED_MAX)?;
         check_fairness(row, change)?;
+        change.circuit_breaker.flatten().map_or(Ok(()), |breaker| breaker.check())?;
         Ok(JobQueueRow {
             tier_weights: change.tier_weights.as_ref().unwrap_or(&row.tier_weights).clone(),
             settings: change.options.over(&row.settings),
             warning_size: change.warning_size.unwrap_or(row.warning_size),
             annotations: change.annotations.as_ref().unwrap_or(&row.annotations).clone(),
+            circuit_breaker: change.circuit_breaker.unwrap_or(row.circuit_breaker),
             ..row.with_rate_limits(change)?
         })
     }
@@ -127,7 +132,9 @@ impl Core {
         change: &JobQueueChange,
         stamp: &Stamp,
     ) -> Step<JobOutcome> {
-        let new = self.operated(name, self.job_queue(name)?, change)?;
+        let mut new = self.operated(name, self.job_queue(name)?, change)?;
+        new.row.breakers.configure(new.row.circuit_breaker);
+        self.check_queue_cost(self.job_queue(name)?, &new.row)?;
         let status = self.transact(stamp, |transaction| transaction.status(&new.row))?;
         let row = self.revise_job_queue(new.row, new.concurrency_max, stamp);
         self.job_queue_outcome(row, status, stamp)
@@ -154,18 +161,13 @@ impl Core {
     pub(super) fn hold_job_queue(
         &mut self,
         name: &str,
+        scope: HoldScope<'_>,
         until: Option<StartTime>,
         stamp: &Stamp,
     ) -> Step<JobOutcome> {
         let mut row = JobQueueRow::clone(self.job_queue(name)?);
-        let (field, length) = match until {
-            Some(StartTime::After(delay)) => ("delay", delay),
-            Some(StartTime::At(at)) => ("until", at.since(stamp.now).into()),
-            None => ("until", Span::ZERO),
-        };
-        check_span(field, Some(length), Span::ZERO, HOLD_MAX)?;
         let status = self.transact(stamp, |transaction| {
-            row.held_until = until.and_then(|until| Some(transaction.start_time(until)).max(row.held_until));
+            transaction.hold(&mut row, scope, until)?;
             transaction.status(&row)
         })?;
         self.put_job_queue(row, status, stamp)
@@ -189,6 +191,10 @@ impl Core {
             row.event_times.remove(event);
         }
         check_range("events", row.events.len(), 0, EVENTS_MAX)?;
+        self.replace_job_queue(row, stamp)
+    }
+
+    pub(super) fn replace_job_queue(&mut self, row: JobQueueRow, stamp: &Stamp) -> Step<JobOutcome> {
         let status = self.transact(stamp, |transaction| transaction.status(&row))?;
         self.put_job_queue(row, status, stamp)
     }
@@ -206,8 +212,16 @@ impl Core {
         self.job_queue_outcome(row, status, stamp)
     }
 
-    fn store_job_queue(&mut self, row: JobQueueRow) -> Arc<JobQueueRow> {
+    fn store_job_queue(&mut self, mut row: JobQueueRow) -> Arc<JobQueueRow> {
+        row.breakers.configure(row.circuit_breaker);
+        if !row.breakers.are_closed() {
+            self.tasks.add(Task::Breakers(row.queue));
+        }
         let row = Arc::new(row);
+        let has_new_limit = self.jobs.queues.get(&row.queue).is_some_and(|old| old.limit != row.limit);
+        if has_new_limit || row.hold_after(self.environment.stamp).is_some() {
+            self.drop_claims(row.queue);
+        }
         if row.pass.is_some() {
             self.tasks.add(Task::Backlog(row.queue));
         }
@@ -270,6 +284,9 @@ impl Core {
             why: self.job_why(&row, &queue, counts, status.why, stamp),
             backlog_warning: counts.queued() > self.warning_size(row.queue),
             held_until: row.hold_after(stamp.now),
+            limit_held_until: self.limit_hold(&row, stamp.now),
+            held_groups: status.held_groups,
+            breakers: row.breakers.views(stamp.now),
             ready_oldest: self.ready_oldest(row.queue, stamp),
             queue,
             row,
@@ -291,7 +308,11 @@ impl Core {
         let by_workers = || self.workers_why(queue, stamp.now);
         match queue.why {
             Why::Paused { .. } => None,
-            _ if counts.queued() > 0 && matches!(stored, Some(JobWhy::Held(_))) => stored,
+            _ if counts.queued() > 0
+                && matches!(stored, Some(JobWhy::Breaker(_) | JobWhy::Held(_) | JobWhy::LimitHeld(..))) =>
+            {
+                stored
+            }
             _ if row.is_converting() => Some(JobWhy::Converting),
             _ if counts.ready == 0 => {
                 by_workers().or((counts.blocked > 0).then_some(JobWhy::WaitingForParents(counts.blocked)))
@@ -353,6 +374,7 @@ impl Transaction<'_> {
         let blocked = self.count(&JobKey::new(row.queue, "blocked", ""));
         let (last_sample, redriven) = (self.last_sample(row.queue), self.count_redriven(row.queue));
         let waiting = self.count_waiting(row.queue);
+        let held_groups = self.held_groups_of(row);
         let mut status = Status { why: row.cancel_before.map(|_| JobWhy::Cancelling), ..Status::default() };
         match row.policy {
             Policy::Singleton | Policy::Stately => {
@@ -362,7 +384,11 @@ impl Transaction<'_> {
             Policy::KeyStrictFifo => status.why = self.why_keys_wait(row.queue)?,
             _ => {}
         }
-        let why = self.rate_why(row)?.filter(|_| row.cancel_before.is_none()).or(status.why.take());
+        let why = self
+            .rate_why(row)?
+            .or(self.breaker_why(row)?)
+            .filter(|_| row.cancel_before.is_none())
+            .or(status.why.take());
         let blocked = blocked?;
         if let Some(job) = if blocked > 0 { self.first_stuck(row.queue)? } else { None } {
             status.stuck = Some((job.row.id, self.blocker(&job)?));
@@ -372,6 +398,7 @@ impl Transaction<'_> {
             blocked,
             redriven: redriven?,
             waiting: waiting?,
+            held_groups: held_groups?,
             last_sample: last_sample?,
             ..status
         })

@@ -39,6 +39,7 @@ impl Refusal {
 impl Job {
     /// Puts the job in the queued state that its start time and parents call for.
     pub(super) fn enqueue(&mut self, now: Timestamp) {
+        self.end_aside();
         // The pass may have gone by while it was active.
         if self.queue.is_detaching() {
             self.edit().detached = true;
@@ -208,7 +209,7 @@ impl Transaction<'_> {
         (job, payload)
     }
 
-    /// Builds a job with the payload, priority, key, group and trace context of `source`, and the settings of `queue`.
+    /// Builds a job with the payload, priority, key, group, cost and trace context of `source`, and the settings of `queue`.
     pub(super) fn draft_copy(&mut self, queue: &Arc<JobQueueRow>, source: &Job) -> (Job, Payload) {
         let mut job = self.fresh(queue);
         let DeliveryRow { sequence, priority, chunks, size_bytes, .. } = source.delivery;
@@ -216,6 +217,7 @@ impl Transaction<'_> {
         job.delivery.chunks = chunks;
         job.delivery.size_bytes = size_bytes;
         job.configure_as(source.row.task.clone(), source.has_own_priority());
+        job.keep_cost_of(source);
         self.start(&mut job, self.now);
         let row = job.edit();
         row.key = source.row.key.clone();

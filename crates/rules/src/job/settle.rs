@@ -63,7 +63,13 @@ impl Transaction<'_> {
             let output = target.output.as_deref().or(shared);
             Ok(transaction.settle_target(job, settle.action, target, output)?.then_some(target.id))
         })?;
-        Ok(JobOutcome::Affected(affected.into_iter().flatten().collect(), None))
+        let affected = affected.into_iter().flatten().collect();
+        let refunded = std::mem::take(&mut self.writes.refunded);
+        Ok(if refunded.is_empty() {
+            JobOutcome::Affected(affected, None)
+        } else {
+            JobOutcome::Refunded(affected, refunded)
+        })
     }
 
     pub(super) fn settle_each(&mut self, jobs: &[(Box<str>, JobId, JobAction)]) -> Step<JobOutcome> {
@@ -218,7 +224,9 @@ impl Transaction<'_> {
     /// Fails an attempt. The job is retried if it has retries left and its policy allows another job in that state.
     /// Returns `false` if it cannot even be failed, because another job holds its FIFO key.
     pub(crate) fn fail(&mut self, job: &Job, error: Option<&str>) -> Step<bool> {
-        let may_retry = job.retry_count() < job.row.settings.retry_limit;
+        let job = &mut job.clone();
+        let is_refunded = self.count_failed_attempt(job, error);
+        let may_retry = is_refunded || job.retry_count() < job.row.settings.retry_limit;
         if may_retry && job.row.stopping {
             return self.end(job, End::Cancelled(None));
         }
@@ -226,10 +234,29 @@ impl Transaction<'_> {
             self.record_attempt(job, error)?;
             return self.supersede(&job.with_failure(error), newer).map(|()| true);
         }
+        if is_refunded {
+            return self.refund(job, error).map(|()| true);
+        }
         if may_retry && self.save(Some(job), Some(&self.retried(&job.with_failure(error))))?.is_none() {
             return self.record_failure(job, error).map(|()| true);
         }
         self.end(job, End::Failed(error))
+    }
+
+    /// Retries a job without using an attempt. As in a release, a newer job supersedes it if its policy leaves no place.
+    fn refund(&mut self, job: &Job, error: Option<&str>) -> Step<()> {
+        let failed = job.with_failure(error);
+        let mut next = self.retried(&failed);
+        next.delivery.delivery_count = job.retry_count();
+        if self.save(Some(job), Some(&next))?.is_some() {
+            next.edit().retrying = false;
+            if let Some(Refusal { existing, .. }) = self.save(Some(job), Some(&next))? {
+                self.record_attempt(job, error)?;
+                return self.supersede(&failed, existing);
+            }
+        }
+        self.writes.refunded.push(job.row.id);
+        self.record_failure(job, error)
     }
 
     fn retried(&self, job: &Job) -> Job {
@@ -318,6 +345,7 @@ impl Transaction<'_> {
         row.stopping = false;
         row.detached = job.queue.is_detaching();
         row.successor = None;
+        row.failed_round = None;
         row.add_retries(has_failed.into());
         self.start(&mut next, job.row.start_at.max(self.now));
         if let Some(refusal) = self.save(Some(job), Some(&next))? {

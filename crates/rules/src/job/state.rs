@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
-use crate::job::declaration::{Declarers, Standing};
+use crate::job::breaker::Streak;
+use crate::job::declaration::{Declarers, LimitDeclarers, Standing};
+use crate::job::fetch::rate::named::turns::Turns;
 use crate::job::follow::line::Lines;
 use crate::job::search::Searching;
 use crate::job::settle::wait::Waiters;
@@ -16,7 +18,7 @@ use crate::job::worker::cancellations::Cancellations;
 use crate::job::worker::holders::Holders;
 use crate::job::worker::roster::{Reservation, Roster};
 use crate::job::worker::stopping::Places;
-use crate::job::{IndexKey, JobId, JobKey, JobQueueRow, JobWhy, ScheduleRow, Skipped, SkippedEdit};
+use crate::job::{IndexKey, JobId, JobKey, JobQueueRow, JobWhy, LimitRow, ScheduleRow, Skipped, SkippedEdit};
 use crate::queue::{DeliveryRow, DeliveryState, LeaseRef};
 use crate::record::RecordKey;
 use crate::state::{Core, Task, Tasks};
@@ -37,6 +39,9 @@ pub(crate) struct Jobs {
     pub(crate) roster: Roster,
     pub(crate) declarers: Declarers,
     pub(crate) standing: Standing,
+    pub(crate) limits: BTreeMap<Box<str>, Arc<LimitRow>>,
+    pub(crate) limit_declarers: BTreeMap<Box<str>, LimitDeclarers>,
+    pub(crate) turns: Turns,
     pub(crate) holders: Holders,
     pub(crate) cancellations: Cancellations,
     pub(crate) places: Places,
@@ -49,6 +54,8 @@ pub(crate) struct Jobs {
     pub(crate) held_back: BTreeMap<QueueNumber, JobWhy>,
     /// The limit per group of each queue's last fetch.
     pub(crate) group_limits: BTreeMap<QueueNumber, super::GroupLimit>,
+    /// The latest failures of the queues without a circuit breaker. Here a round is the number of completed jobs.
+    pub(crate) unguarded: BTreeMap<QueueNumber, Streak>,
     /// The work of [`Task::Expire`].
     pub(crate) expiring: Vec<Sequence>,
     /// The work of [`Task::Undo`].
@@ -209,10 +216,11 @@ impl Core {
         }
         let watcher = command.watch().map(|watch| watch.worker.id);
         if let Some(queue) = command.fetches_from().and_then(|name| self.number_of(name)) {
+            self.renew_claims(queue);
             self.jobs.end_fetch(queue, id);
         }
         if let Some(worker) = watcher.filter(|worker| self.jobs.roster.call_of(*worker) == Some(id)) {
-            self.jobs.roster.close(worker, self.environment.stamp);
+            self.close_watch(worker, self.environment.stamp);
         }
         self.end_job_wait(id);
         self.tasks.calls.remove(&id);
@@ -243,9 +251,12 @@ impl Core {
             self.prune_standing();
             self.jobs.group_limits.remove(&queue);
             self.jobs.roster.pollers.remove(&queue);
+            self.drop_claims(queue);
             self.abort_holders_in(queue);
             self.wake_job_waiters(queue, JobId(0)..=JobId(u128::MAX));
             self.tasks.cancel_timer(Task::Rates(queue));
+            self.tasks.cancel_timer(Task::Breakers(queue));
+            self.jobs.unguarded.remove(&queue);
         }
         self.recheck_fetches(queue);
         self.jobs.statistics.forget(queue);

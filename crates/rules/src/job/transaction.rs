@@ -11,15 +11,18 @@ use std::sync::Arc;
 
 use self::charge::{Charge, ENTRY_BYTES, check_reservation};
 use self::range_cache::{RangeCache, RangeKey};
+use super::fetch::rate::named::LimitNumber;
+use super::fetch::rate::named::turns::Turn;
 use super::settle::dead_letters::Arrivals;
 use crate::apply::{Step, Stop};
 use crate::change::{Claim, LeaseKey, RowKey};
 use crate::evidence::Attempt;
 use crate::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
+use crate::job::breaker::{Breakers, Failure};
 use crate::job::worker::{AbortReason, Worker};
 use crate::job::{
     CallRow, IndexKey, JobBatchRow, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobState, JobValue,
-    SkippedEdit,
+    LimitRow, SkippedEdit,
 };
 use crate::outcome::Rejection;
 use crate::queue::{DeliveryRow, DeliveryState, MessageContent};
@@ -90,6 +93,8 @@ pub(crate) enum Tally {
     BatchDeleted(JobId),
     /// A job has changed in a way that its viewers see.
     Changed(JobId),
+    /// The job with this order has claims on a group's window, and has changed. If it still waits, whether it is parked.
+    ClaimedJob(LimitNumber, Box<str>, Sequence, Option<bool>),
     /// A start counts towards a rate limit until this time.
     CountedUntil(Timestamp),
     /// A dead letter arrived.
@@ -104,12 +109,16 @@ pub(crate) enum Tally {
     Failed(MessageId, Box<Attempt>),
     /// A job completed or failed. Contains the new delivery and the job's start time.
     Finished(Box<DeliveryRow>, Timestamp),
+    /// A start counts towards a named limit until this time.
+    LimitUsedUntil(LimitNumber, Timestamp),
     /// A SQL transaction holds this lease past its deadline.
     Prolonged(LeaseKey, Timestamp),
     /// The job of a schedule has finished, or is queued again. Contains the job and its final state, if any.
     Scheduled(Arc<JobRow>, Option<JobState>),
     Sent,
     Undone,
+    /// A job has failed in a queue without a circuit breaker.
+    Unguarded(Box<Failure>),
 }
 
 #[derive(Debug, Default)]
@@ -121,6 +130,10 @@ pub(crate) struct Writes {
     pub(super) tallies: Vec<(QueueNumber, Tally)>,
     /// The new [`JobQueueRow::cancel_before`] of queues.
     pub(super) cancels: BTreeMap<QueueNumber, Sequence>,
+    /// The new [`JobQueueRow::breakers`] of queues.
+    pub(super) breakers: BTreeMap<QueueNumber, Breakers>,
+    /// The jobs whose failures have used no retry.
+    pub(super) refunded: Vec<JobId>,
     /// The batches that have changed and are not yet among the entries.
     pub(super) batches: BTreeMap<JobId, Arc<JobBatchRow>>,
     /// The same for calls.
@@ -129,6 +142,8 @@ pub(crate) struct Writes {
     pub(super) replacements: Vec<(Sequence, Arc<JobQueueRow>, JobId)>,
     /// When the first of the new chores is due.
     pub(super) chore_at: Option<Timestamp>,
+    /// The limit whose holds have changed.
+    pub(super) limit: Option<Arc<LimitRow>>,
     pub(super) skipped_edits: Vec<SkippedEdit>,
     /// The IDs of the schedules to delete.
     pub(super) unscheduled: Vec<Box<str>>,
@@ -192,6 +207,7 @@ pub(crate) struct Transaction<'a> {
     /// The searches for dead letters so far, by queue and time. `None` if rows were missing.
     pub(super) arrivals: BTreeMap<(QueueNumber, Timestamp), Option<Arrivals>>,
     pub(super) charge: Charge,
+    pub(super) turn: Turn,
     /// Whether [`Self::each_or_split`] has begun.
     pub(super) is_within_item: bool,
     needs: Vec<RowKey>,
@@ -210,6 +226,7 @@ impl<'a> Transaction<'a> {
             claimed: None,
             arrivals,
             charge,
+            turn: Turn::default(),
             is_within_item: false,
             needs,
             claims,

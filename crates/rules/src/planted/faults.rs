@@ -191,6 +191,18 @@ pub enum PlantedFault {
     ParentCountedTwice,
     /// A restart empties the windows of rate limits.
     RateWindowForgotten,
+    /// A start adds 1 to its named limit, whatever its cost.
+    CostCountedAsOne,
+    /// The jobs of a held group start.
+    GroupHoldIgnored,
+    /// A job takes the room that another has claimed.
+    LimitClaimIgnored,
+    /// A queue without workers keeps its claims on a named limit.
+    LimitClaimOutlivesWorker,
+    /// The jobs of a held limit start.
+    LimitHoldIgnored,
+    /// A restart empties the windows of named limits.
+    LimitWindowForgotten,
     /// A job that waits for a retry no longer holds its FIFO key.
     RetryFreesKey,
     /// A schedule sends a job without storing its progress.
@@ -219,6 +231,18 @@ pub enum PlantedFault {
     ServedGroupKeepsTurn,
     /// A snoozed job returns ahead of the jobs that were ready meanwhile.
     SnoozeKeepsPlace,
+    /// A breaker stays open beyond `max_open`.
+    BreakerNeverExpires,
+    /// An open breaker lets no job through.
+    BreakerNeverProbes,
+    /// An open breaker refunds a job that has no retries.
+    BreakerRerunsSingleAttempt,
+    /// An open breaker lets every job through.
+    OpenBreakerStartsJobs,
+    /// A failed attempt uses a retry although a breaker is open.
+    OpenBreakerUsesRetry,
+    /// A failed try of a step counts although a breaker is open.
+    OpenBreakerUsesStepTry,
 }
 
 impl PlantedFault {
@@ -291,6 +315,26 @@ impl PlantedFault {
         Self::PausedTimersRun,
         Self::ServedGroupKeepsTurn,
         Self::SnoozeKeepsPlace,
+    ];
+
+    /// The faults that appear only in the simulation of named limits. They are not in [`Self::ALL`].
+    pub const LIMITS: [Self; 6] = [
+        Self::CostCountedAsOne,
+        Self::GroupHoldIgnored,
+        Self::LimitClaimIgnored,
+        Self::LimitClaimOutlivesWorker,
+        Self::LimitHoldIgnored,
+        Self::LimitWindowForgotten,
+    ];
+
+    /// The faults of circuit breakers.
+    pub const BREAKERS: [Self; 6] = [
+        Self::BreakerNeverExpires,
+        Self::BreakerNeverProbes,
+        Self::BreakerRerunsSingleAttempt,
+        Self::OpenBreakerStartsJobs,
+        Self::OpenBreakerUsesRetry,
+        Self::OpenBreakerUsesStepTry,
     ];
 
     /// The faults that appear only in the simulation of apps. They are not in [`Self::ALL`].

@@ -27,6 +27,7 @@ impl Core {
             queue.row.revision += 1;
             queue.row.updated_at = stamp.now;
             self.touch_queue(number);
+            self.drop_claims(number);
             self.batch.queues_to_serve.push(number);
         }
         self.view(number, stamp)

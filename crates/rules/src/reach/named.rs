@@ -4,7 +4,9 @@ use super::Reach;
 use crate::command::Command;
 use crate::evidence::EvidenceCommand;
 use crate::job::worker::WorkerCommand;
-use crate::job::{AddMembers, JobCommand, JobOptions, JobStep, QueueDeclaration, Setting};
+use crate::job::{
+    AddMembers, Declare, JobCommand, JobOptions, JobQueueChange, JobStep, QueueDeclaration, Setting,
+};
 use crate::outcome::Rejection;
 use crate::queue::spec::AtLimit;
 use crate::queue::{
@@ -118,7 +120,10 @@ impl Reach {
             | C::Find(queue, _)
             | C::GetQueue(queue)
             | C::GroupWaits(queue, _)
+            | C::CloseBreaker(queue, _)
             | C::Hold(queue, _)
+            | C::HoldGroup(queue, ..)
+            | C::HoldLimitOf(queue, _)
             | C::Linger(queue, ..)
             | C::ListGroups(queue, ..)
             | C::PauseSchedule(queue, ..)
@@ -138,19 +143,17 @@ impl Reach {
                 self.check(queue)?;
                 call.jobs.iter().try_for_each(|(queue, job)| self.check_job(queue, &job.options))
             }
-            C::Commit(steps) => steps.iter().try_for_each(|step| match step {
-                JobStep::CancelAll(queue) | JobStep::Settle(queue, ..) => self.check(queue),
-                JobStep::Send(queue, job) => self.check_job(queue, &job.options),
-            }),
+            C::Commit(steps) => steps.iter().try_for_each(|step| self.check_step(step)),
             C::CreateBatch(new, add) => {
                 self.check_job(&new.queue, &new.job.options).and(self.check_members(add))
             }
             C::CreateQueue(queue, _, change) | C::UpdateQueue(queue, change) => {
-                let resets = |setting| change.reset.contains(setting);
-                check_failure_task(resets(Setting::OnFailureTask), resets(Setting::OnFailure))?;
-                self.check_job(queue, &change.options)
+                self.check_change(queue, change)
             }
-            C::Declare(declare) => declare.queues.iter().try_for_each(|own| self.check_declaration(own)),
+            C::Declare(declare) => self.check_declare(declare),
+            C::DeleteLimit(name) | C::GetLimit(name) | C::HoldLimit(name, ..) | C::PutLimit(name, _) => {
+                self.check_limit(name)
+            }
             C::Flow(jobs) => jobs.iter().try_for_each(|own| self.check_job(&own.queue, &own.job.options)),
             C::Follow(jobs, ..) => self.check_all(jobs.iter().map(|job| &job.queue)),
             C::ListSchedules(queue, ..) => self.check_all(queue),
@@ -170,14 +173,40 @@ impl Reach {
             | C::GetBatch(_)
             | C::GetFlow(_)
             | C::ListBatches(..)
+            | C::ListLimits
             | C::ListQueues(..) => Ok(()),
             C::Subscribe(..) | C::Supervise(_) => self.refuse(),
+        }
+    }
+
+    fn check_step(&self, step: &JobStep) -> Checked {
+        match step {
+            JobStep::CancelAll(queue) | JobStep::Settle(queue, ..) => self.check(queue),
+            JobStep::Send(queue, job) => self.check_job(queue, &job.options),
         }
     }
 
     fn check_members(&self, add: &AddMembers) -> Checked {
         self.check_all(add.member.iter().map(|(queue, _)| queue))?;
         add.jobs.iter().try_for_each(|own| self.check_job(&own.queue, &own.job.options))
+    }
+
+    fn check_change(&self, queue: &str, change: &JobQueueChange) -> Checked {
+        let resets = |setting| change.reset.contains(setting);
+        check_failure_task(resets(Setting::OnFailureTask), resets(Setting::OnFailure))?;
+        self.check_job(queue, &change.options)?;
+        change.limit.iter().flatten().try_for_each(|name| self.check_limit(name))
+    }
+
+    fn check_declare(&self, declare: &Declare) -> Checked {
+        declare.queues.iter().try_for_each(|own| self.check_declaration(own))?;
+        let attached = declare.queues.iter().filter_map(|own| own.options.as_ref()?.limit.as_ref()?.as_ref());
+        declare
+            .limits
+            .iter()
+            .map(|(name, _)| name)
+            .chain(attached)
+            .try_for_each(|name| self.check_limit(name))
     }
 
     fn check_declaration(&self, declaration: &QueueDeclaration) -> Checked {

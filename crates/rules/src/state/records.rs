@@ -48,6 +48,9 @@ impl Core {
                     if row.has_uncounted_jobs() {
                         self.tasks.add(Task::CountGroups(row.queue));
                     }
+                    if !row.breakers.are_closed() {
+                        self.tasks.add(Task::Breakers(row.queue));
+                    }
                     if row.has_rate_work() {
                         self.tasks.add(Task::Rates(row.queue));
                     }
@@ -57,6 +60,10 @@ impl Core {
                     }
                     self.jobs.queues.insert(row.queue, row);
                 }
+                Record::Limit(row) => {
+                    self.tasks.add(Task::Limit(row.number));
+                    self.jobs.limits.insert(row.name.clone(), row);
+                }
                 Record::SampleRetention(span) => self.jobs.statistics.retention = Some(span),
                 Record::Schedule(row) => self.jobs.set_schedule(row.id(), Some(ScheduleRow::upgraded(row))),
                 Record::Subscription(row) => self.subscriptions.put(row),
@@ -64,7 +71,7 @@ impl Core {
             }
         }
         self.app.index_declarations();
-        self.check_all_backlogs();
+        self.check_all_queues();
     }
 
     pub(super) fn seal_records(&self, touched: BTreeSet<RecordKey>, changes: &mut ChangeSet) {
@@ -87,6 +94,7 @@ impl Core {
                 // `seal_job_entries` writes these.
                 RecordKey::Job(_) => continue,
                 RecordKey::JobQueue(queue) => self.jobs.queues.get(queue).cloned().map(Record::JobQueue),
+                RecordKey::Limit(name) => self.jobs.limits.get(name).cloned().map(Record::Limit),
                 RecordKey::SampleRetention => self.jobs.statistics.retention.map(Record::SampleRetention),
                 RecordKey::Schedule(id) => self.jobs.schedules.get(id).cloned().map(Record::Schedule),
                 RecordKey::Subscription(id) => {

@@ -119,6 +119,7 @@ impl Core {
                 self.jobs.statistics.note_changed(number, self.environment.stamp);
                 self.alerts.note_changed(number, self.environment.stamp);
             }
+            self.alerts.note_touched(number, self.environment.stamp);
             changes.low_water.extend(queue.moved_marks(pace));
             if let Some(log) = queue.log_mut() {
                 let (put, removed) = log.take_touched(number);

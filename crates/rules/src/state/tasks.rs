@@ -8,6 +8,7 @@ use crate::change::RowKey;
 use crate::command::{Command, WaiterId};
 use crate::id::QueueNumber;
 use crate::job::JobCommand;
+use crate::job::fetch::rate::named::LimitNumber;
 use crate::outcome::Outcome;
 use crate::time::Timestamp;
 
@@ -16,6 +17,8 @@ use crate::time::Timestamp;
 pub(crate) enum Task {
     /// A queue's stored jobs, after its declaration has changed.
     Backlog(QueueNumber),
+    /// The times at which a queue's circuit breakers let more jobs start.
+    Breakers(QueueNumber),
     /// A client's command.
     Call(WaiterId),
     /// A queue's stored requests to cancel its queued jobs, or the members of batches.
@@ -30,9 +33,11 @@ pub(crate) enum Task {
     Expire,
     /// Changes to histories that wait for a read.
     History,
+    /// The ends of a named limit's holds, and the starts that leave its windows.
+    Limit(LimitNumber),
     /// Leases of messages whose stored content is damaged.
     Quarantine,
-    /// The end of a queue's hold, and the starts that leave the windows of its rate limits.
+    /// The ends of a queue's holds, and the starts that leave the windows of its rate limits.
     Rates(QueueNumber),
     /// Periodic statistics.
     Sample,
@@ -46,6 +51,8 @@ pub(crate) enum Task {
     Stopping,
     /// The entries of deleted queues.
     Sweep,
+    /// The claims on named limits that lapse, and the queues whose turn may have come.
+    Turns,
     /// Leases that never reached their client.
     Undo,
     /// The workers that watch a queue.

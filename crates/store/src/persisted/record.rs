@@ -11,7 +11,7 @@ use millpond_rules::job::statistics::Sample;
 use millpond_rules::job::worker::FetchRow;
 use millpond_rules::job::{
     CallRow, ChildRow, ChunkSource, GroupCounts, JobBatchRow, JobEntry, JobId, JobIdentity, JobKey,
-    JobQueueRow, JobRange, JobRef, JobReport, JobValue, ScheduleRow, Span, StepRow, StreamPage,
+    JobQueueRow, JobRange, JobRef, JobReport, JobValue, LimitRow, ScheduleRow, Span, StepRow, StreamPage,
 };
 use millpond_rules::record::{FanOutRow, Record, RecordKey, SubscriptionRow};
 use millpond_rules::time::Timestamp;
@@ -38,6 +38,7 @@ pub fn record_key_to_text(key: &RecordKey) -> String {
         }
         RecordKey::Job(key) => ["job/", &key.0].concat(),
         RecordKey::JobQueue(queue) => format!("job_queue/{:08x}", queue.0),
+        RecordKey::Limit(name) => format!("limit/{name}"),
         RecordKey::SampleRetention => "sample_retention".to_owned(),
         RecordKey::Schedule(id) => format!("schedule/{id}"),
         RecordKey::Subscription(id) => format!("subscription/{id}"),
@@ -68,6 +69,7 @@ pub fn record_to_text(record: &Record) -> String {
             StoredRecord::Job(Cow::Borrowed(&key.0), StoredValue::of(value))
         }
         Record::JobQueue(row) => StoredRecord::JobQueue(Box::new(Cow::Borrowed(row))),
+        Record::Limit(row) => StoredRecord::Limit(Cow::Borrowed(row)),
         Record::SampleRetention(span) => StoredRecord::SampleRetention(*span),
         Record::Schedule(row) => StoredRecord::Schedule(Box::new(ScheduleRow::clone(row))),
         Record::Subscription(row) => StoredRecord::Subscription(Arc::clone(row)),
@@ -93,6 +95,7 @@ pub fn record_from_text(text: &str) -> Option<Record> {
             Record::Job(JobEntry { key: JobKey(key.into()), value: value.into() })
         }
         StoredRecord::JobQueue(row) => Record::JobQueue(Arc::new(row.into_owned())),
+        StoredRecord::Limit(row) => Record::Limit(Arc::new(row.into_owned())),
         StoredRecord::SampleRetention(span) => Record::SampleRetention(span),
         StoredRecord::Schedule(row) => Record::Schedule(row.into()),
         StoredRecord::Subscription(row) => Record::Subscription(row),
@@ -126,6 +129,7 @@ enum StoredRecord<'a> {
     Fetch(Cow<'a, FetchRow>),
     Job(Cow<'a, str>, StoredValue<'a>),
     JobQueue(Box<Cow<'a, JobQueueRow>>),
+    Limit(Cow<'a, LimitRow>),
     SampleRetention(Span),
     Schedule(Box<ScheduleRow>),
     Subscription(#[serde(with = "StoredSubscription")] Arc<SubscriptionRow>),

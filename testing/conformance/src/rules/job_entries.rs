@@ -31,7 +31,7 @@ const KEYS: [&str; 14] = [
 ];
 
 /// The stored key and text of a record of each kind that jobs use. Backups and SQL views depend on them.
-const STORED: [(&str, &str); 10] = [
+const STORED: [(&str, &str); 11] = [
     ("deleted_queue/0000001a", r#"{"deleted_queue":26}"#),
     ("job/1/count", r#"{"job":["1/count",{"count":18446744073709551615}]}"#),
     ("job/1/edge", r#"{"job":["1/edge",{"edge":[2,"00000000-0000-0000-0000-0000000000ff"]}]}"#),
@@ -53,6 +53,14 @@ const STORED: [(&str, &str); 10] = [
             r#"{"job_queue":{"queue":27,"policy":"key_strict_fifo","settings":{"retry_limit":1,"retry_delay":2,"#,
             r#""retry_backoff":false,"expire_in":3,"retention":4,"delete_after":5},"warning_size":6,"#,
             r#""annotations":{"a":"b"},"events":["e"]}}"#,
+        ),
+    ),
+    (
+        "limit/m",
+        concat!(
+            r#"{"limit":{"name":"m","settings":{"max":1000000000000,"per":1,"per_group":true,"count_resumes":false},"#,
+            r#""number":2,"declared":{"max":3,"per":4,"per_group":false,"count_resumes":true},"held_until":5,"#,
+            r#""held_groups":6,"is_deleted":true}}"#,
         ),
     ),
     ("sample_retention", r#"{"sample_retention":86400000}"#),

@@ -22,11 +22,11 @@ const DETAILS: &str = concat!(
     r#"{"key":"é'\"\\","throttled_at":2,"group":{"id":"g","tier":"t"},"settings":{"retry_limit":3,"retry_delay":4,"#,
     r#""retry_backoff":true,"retry_delay_max":5,"expire_in":6,"retention":7,"delete_after":0,"heartbeat":9,"#,
     r#""dead_letter":"d","retry_factor_permille":1500,"on_complete":"c","rerun_lost":true,"#,
-    r#""on_failure":"f","on_failure_task":"t"},"retrying":true,"#,
+    r#""on_failure":"f","on_failure_task":"t","cost":1000000000000},"retrying":true,"#,
     r#""stopping":true,"heartbeat_at":12,"grace":13,"outage_graces":1,"in_flow":true,"pending_parents":14,"#,
     r#""blocking":true,"output_bytes":15,"source":{"queue":"s","id":"00000000-0000-0000-0000-000000000001","#,
     r#""created_at":16,"retry_count":17,"output_bytes":18},"root":"00000000-0000-0000-0000-000000000002","#,
-    r#""successor":{"queue":"n","id":"00000000-0000-0000-0000-000000000003"}}"#,
+    r#""successor":{"queue":"n","id":"00000000-0000-0000-0000-000000000003"},"aside":{"cost":19}}"#,
 );
 
 fn columns(id: u128, details: Option<&str>) -> JobColumns {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::limits::{LimitPlans, override_warning};
 use super::renewal::{Declarer, OPTIONS};
 use super::sources::{ANNOTATION, Configured, Sources};
 use super::{Declaration, QueueOptions, SettingSet};
@@ -10,7 +11,7 @@ use crate::id::QueueNumber;
 use crate::job::limits::{JOBS_MAX, NAME_BYTES_MAX, TASKS_DECLARED_MAX, TASKS_KEPT_MAX};
 use crate::job::request::check::{check_queue_name, check_text};
 use crate::job::worker::WorkerId;
-use crate::job::{JobOptions, JobOutcome, JobQueueRow};
+use crate::job::{JobOptions, JobOutcome, JobQueueRow, LimitSettings};
 use crate::outcome::Rejection;
 use crate::queue::create::check_range;
 use crate::stamp::Stamp;
@@ -36,6 +37,8 @@ pub struct Declare {
     pub mode: DeclareMode,
     /// The queues; at most 1,000, each once.
     pub queues: Vec<QueueDeclaration>,
+    /// The named limits; at most 1,000, each once.
+    pub limits: Vec<(Box<str>, LimitSettings)>,
 }
 
 /// What a client declares for one queue.
@@ -107,10 +110,11 @@ impl Core {
             worker: declare.worker.filter(|_| declare.mode != DeclareMode::Ensure),
             at: stamp.now,
         };
+        let limits = self.plan_limits(declare, caller)?;
         let named = declare.queues.iter().map(|queue| (queue, declare.mode));
         let mut plans = Vec::new();
         for (queue, mode) in named.chain(linked.iter().map(|queue| (queue, DeclareMode::Ensure))) {
-            let plan = match self.plan_declaration(queue, mode, caller) {
+            let plan = match self.plan_declaration(queue, mode, caller, &limits) {
                 // One queue must not keep the others from being renewed.
                 Err(_) if mode == DeclareMode::Renew => None,
                 planned => planned.map_err(|rejection| queue.explain(rejection))?,
@@ -124,6 +128,8 @@ impl Core {
         }
         let mut results: Vec<_> =
             plans.into_iter().map(|(name, plan)| self.store_plan(name, plan, caller, stamp)).collect();
+        // This edits the rows of queues, which their plans would overwrite.
+        self.store_limits(limits, declare.mode, caller);
         for queue in &declare.queues {
             self.record_standing(queue, declare.mode, caller);
         }
@@ -145,7 +151,8 @@ impl Core {
             .collect();
         for (wanted, last) in living {
             let caller = Declarer { at: stamp.now, ..last };
-            let plan = self.plan_declaration(&wanted, DeclareMode::Renew, caller).ok().flatten();
+            let plan =
+                self.plan_declaration(&wanted, DeclareMode::Renew, caller, &LimitPlans::new()).ok().flatten();
             self.store_plan(name, plan, caller, stamp);
         }
     }
@@ -191,6 +198,7 @@ impl Core {
         wanted: &'a QueueDeclaration,
         mode: DeclareMode,
         caller: Declarer,
+        limits: &LimitPlans<'_>,
     ) -> Result<Option<Plan<'a>>, Rejection> {
         let name = &*wanted.queue;
         check_queue_name(name)?;
@@ -229,6 +237,8 @@ impl Core {
         let hidden = sources.overrides() & required;
         let omitted = (sources.overrides() - overrides - sources.declared().given()) & SettingSet::KIND;
         let mut queue = self.configured(name, before, sources, required)?;
+        self.check_declared_limit(wanted, &queue.row, limits)?;
+        queue.warnings.extend(override_warning(&queue.row, limits).filter(|_| mode == DeclareMode::Apply));
         queue.warnings.extend(hidden.iter().map(|setting| {
             format!("an operator has overridden {} of the queue {name}, so its declared value is not in effect until the override is reset", setting.word())
         }));

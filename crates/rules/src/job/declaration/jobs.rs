@@ -33,6 +33,13 @@ impl Declaration {
 }
 
 impl JobQueueRow {
+    /// Returns the cost that a new job would have.
+    pub(in crate::job) fn cost_of(&self, job: &NewJob) -> Option<u64> {
+        let of_task =
+            || self.declaration.as_ref()?.tasks.get(&task_name(job.data.as_deref()?)?)?.options.job.cost;
+        job.options.cost.or_else(of_task).unwrap_or(self.settings.cost)
+    }
+
     pub(super) fn inherited(&self) -> Inherited {
         let has_default_cap = self.declaration.as_ref().is_some_and(|declaration| {
             declaration.has_task_defaults
@@ -58,6 +65,7 @@ impl Job {
         let row = self.edit();
         row.settings = of_task.as_ref().unwrap_or(queue).under(&own.job).settings;
         row.own = own.given();
+        row.aside = None;
     }
 
     fn inherit_again(&mut self, queue: &Inherited) {
@@ -95,6 +103,14 @@ impl Job {
         self.row.own.contains(Setting::Priority) || !self.knows_own_options() && self.delivery.priority != 0
     }
 
+    /// Gives a copy the cost that the sender gave to its source.
+    pub(in crate::job) fn keep_cost_of(&mut self, source: &Self) {
+        if source.row.own.contains(Setting::Cost) {
+            self.edit().settings.cost = source.row.settings.cost;
+            self.pin(SettingSet::of([Setting::Cost]));
+        }
+    }
+
     /// Keeps declarations from changing these settings.
     pub(in crate::job) fn pin(&mut self, settings: SettingSet) {
         self.edit().own = self.row.own | settings;
@@ -116,6 +132,7 @@ impl Job {
         self.delivery.priority = update.priority.unwrap_or(self.delivery.priority);
         self.edit().settings = stored.under(&given.job).settings;
         self.pin(given.given());
+        self.end_aside();
         let Some(data) = &update.data else { return };
         let before = self.task_options().cloned();
         self.edit().task = data.as_deref().and_then(task_name);

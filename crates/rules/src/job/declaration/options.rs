@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::job::model::row::is_default;
 use crate::job::model::settings::present;
-use crate::job::{JobOptions, JobQueueChange, JobQueueRow, JobSettings, Policy, RateLimit};
+use crate::job::{CircuitBreaker, JobOptions, JobQueueChange, JobQueueRow, JobSettings, Policy, RateLimit};
 
 /// Values for some of a queue's settings. `Some(None)` clears one.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -33,6 +33,10 @@ pub struct QueueOptions {
     pub group_rate_limit: Option<Option<(RateLimit, bool)>>,
     #[serde(skip_serializing_if = "is_default")]
     pub warning_size: Option<u64>,
+    #[serde(deserialize_with = "present", skip_serializing_if = "is_default")]
+    pub limit: Option<Option<Box<str>>>,
+    #[serde(deserialize_with = "present", skip_serializing_if = "is_default")]
+    pub circuit_breaker: Option<Option<CircuitBreaker>>,
 }
 
 macro_rules! settings {
@@ -96,6 +100,9 @@ settings! {
     WarningSize "warning_size" warning_size,
     OnFailure "on_failure" job.on_failure,
     OnFailureTask "on_failure_task" job.on_failure_task,
+    Cost "cost" job.cost,
+    Limit "limit" limit,
+    CircuitBreaker "circuit_breaker" circuit_breaker,
 }
 
 /// A set of settings.
@@ -163,6 +170,8 @@ impl QueueOptions {
                 .group_rate_limit
                 .map(|limit| limit.zip(Some(change.group_rate_skips_resumes))),
             warning_size: change.warning_size,
+            limit: change.limit.clone(),
+            circuit_breaker: change.circuit_breaker,
         }
     }
 
@@ -171,6 +180,8 @@ impl QueueOptions {
         let limit = |rate: Option<(RateLimit, bool)>| rate.map(|(limit, _)| limit);
         JobQueueChange {
             warning_size: self.warning_size,
+            limit: self.limit.clone(),
+            circuit_breaker: self.circuit_breaker,
             concurrency_max: self.concurrency_max,
             rate_limit: self.rate_limit.map(limit),
             group_rate_limit: self.group_rate_limit.map(limit),
@@ -197,6 +208,7 @@ impl QueueOptions {
             rerun_lost: Some(settings.rerun_lost),
             on_failure: Some(settings.on_failure.clone()),
             on_failure_task: Some(settings.on_failure_task.clone()),
+            cost: Some(settings.cost),
         };
         Self { job, ..Self::default() }
     }
@@ -212,6 +224,8 @@ impl QueueOptions {
             rate_limit: Some(row.rate_limit.zip(Some(row.rate_skips_resumes))),
             group_rate_limit: Some(row.group_rate_limit.zip(Some(row.group_rate_skips_resumes))),
             warning_size: Some(row.warning_size),
+            limit: Some(row.limit.clone()),
+            circuit_breaker: Some(row.circuit_breaker),
             ..Self::of_settings(&row.settings)
         }
     }

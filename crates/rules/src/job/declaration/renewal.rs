@@ -60,7 +60,12 @@ impl Core {
         is_stored: bool,
         caller: Declarer,
     ) -> bool {
-        let Some(last) = self.jobs.declarers.get(queue, part) else {
+        self.upholds(self.jobs.declarers.get(queue, part), is_stored, caller)
+    }
+
+    /// The same, given the last declarer if that is known.
+    pub(super) fn upholds(&self, last: Option<Declarer>, is_stored: bool, caller: Declarer) -> bool {
+        let Some(last) = last else {
             return is_stored && caller.at.since(self.jobs.resumed_at) < DECLARER_ALIVE_FOR;
         };
         last.worker != caller.worker && self.is_declarer_alive(last, caller.at)

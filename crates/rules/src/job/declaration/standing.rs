@@ -8,8 +8,8 @@ use super::{DeclareMode, QueueDeclaration};
 use crate::state::Core;
 use crate::time::Timestamp;
 
-/// The most releases and applications that are remembered for one queue.
-const PER_QUEUE_MAX: usize = 8;
+/// The most releases and applications that are remembered for one queue or limit.
+pub(super) const RELEASES_MAX: usize = 8;
 
 /// The distinct declarations of each queue, the last applied first, each with its last declarer.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl Core {
         let declaration = position.map_or_else(|| wanted.clone(), |position| all.remove(position).0);
         let position = if mode == DeclareMode::Apply { 0 } else { position.unwrap_or(all.len()) };
         all.insert(position, (declaration, caller));
-        all.truncate(PER_QUEUE_MAX);
+        all.truncate(RELEASES_MAX);
         self.jobs.standing.0.insert(wanted.queue.clone(), all);
     }
 
@@ -56,7 +56,7 @@ impl Core {
     }
 
     /// A worker that has only just left may be restarting.
-    fn still_stands(&self, declarer: Declarer, now: Timestamp) -> bool {
+    pub(super) fn still_stands(&self, declarer: Declarer, now: Timestamp) -> bool {
         declarer.is_recent(now) || self.is_declarer_alive(declarer, now)
     }
 }

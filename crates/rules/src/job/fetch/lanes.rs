@@ -11,7 +11,7 @@ use crate::apply::Step;
 use crate::id::Sequence;
 use crate::job::limits::WEIGHT_MAX;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{JobKey, JobRef, JobState, Policy};
+use crate::job::{Aside, JobKey, JobRef, JobState, Policy};
 use crate::planted;
 use crate::queue::DeliveryRow;
 
@@ -43,6 +43,9 @@ impl Job {
         if self.is_fifo() {
             return Some(JobKey::named(queue, "lane", self.key()));
         }
+        if matches!(self.aside(), Some(Aside::Cost(_))) {
+            return None;
+        }
         let one_active = matches!(self.queue.policy, Policy::Singleton | Policy::Stately);
         let group = self.row.group.as_ref();
         let key = if one_active { self.key() } else { "" };
@@ -58,6 +61,7 @@ impl Job {
         let has_lane = one_active
             || group.is_some()
             || self.queue.fair
+            || self.aside().is_some()
             || self.row.needs_current_worker()
             || self.row.behind;
         has_lane.then(|| JobKey::named(queue, "lane", lane))
@@ -108,8 +112,12 @@ impl Transaction<'_> {
     /// Updates the other jobs at the heads of the touched lanes, once the entries of `new` are written. Returns the
     /// listing of `new` itself.
     pub(in crate::job) fn relist(&mut self, lanes: &[Touched<'_>], new: Option<&Job>) -> Step<Listing> {
-        let has_started = new.is_some_and(|job| job.state() == JobState::Active);
-        let in_lanes = self.each(lanes, |transaction, lane| transaction.relist_lane(lane, has_started))?;
+        // A head that costs too much uses its turn too. The fetch has passed that turn, and would miss the next head.
+        let uses_turn = new.is_some_and(|job| {
+            job.state() == JobState::Active || matches!(job.aside(), Some(Aside::Cost(_)))
+        });
+        let in_lanes = self.each(lanes, |transaction, lane| transaction.relist_lane(lane, uses_turn))?;
+        let new = new.filter(|job| !job.aside().is_some_and(Aside::is_unlisted));
         let Some(new) = new.filter(|job| job.is_due() && !job.row.detached) else {
             return Ok(Listing::default());
         };
@@ -120,7 +128,7 @@ impl Transaction<'_> {
         })
     }
 
-    fn relist_lane(&mut self, touched: &Touched<'_>, has_started: bool) -> Step<Listing> {
+    fn relist_lane(&mut self, touched: &Touched<'_>, uses_turn: bool) -> Step<Listing> {
         let (job, before) = (touched.job, touched.head);
         let after = self.head_of(&touched.lane, job)?;
         let is_other = |head: &JobRef| head.order != job.delivery.entered;
@@ -128,18 +136,18 @@ impl Transaction<'_> {
             return Ok(Listing::default());
         }
         let needs_turn = job.queue.fair && after.is_some();
-        let turn = needs_turn.then(|| self.next_turn(touched, has_started)).transpose()?;
+        let turn = needs_turn.then(|| self.next_turn(touched, uses_turn)).transpose()?;
         let removed = before.filter(is_other).map_or(Ok(()), |head| self.unlist(head));
         after.filter(is_other).map_or(Ok(()), |head| self.list(head, turn)).and(removed)?;
         Ok(Listing { is_listed: after.is_some_and(|head| !is_other(&head)), turn })
     }
 
     /// Returns the turn of a fair lane's next head.
-    fn next_turn(&mut self, lane: &Touched<'_>, has_started: bool) -> Step<Sequence> {
+    fn next_turn(&mut self, lane: &Touched<'_>, uses_turn: bool) -> Step<Sequence> {
         let held = lane.head.map_or(Ok(None), |head| self.delivery(head.delivery))?.and_then(|row| row.turn);
         let weight = if planted!(ServedGroupKeepsTurn) { WEIGHT_MAX.into() } else { lane.job.weight() };
         Ok(match held {
-            Some(turn) if !has_started => turn,
+            Some(turn) if !uses_turn => turn,
             Some(turn) if turn.next().0 % STARTS_PER_TURN < weight => turn.next(),
             _ => self.last_turn(),
         })
@@ -152,7 +160,9 @@ impl Transaction<'_> {
 
     /// Adds the head of a lane to the ready index, at the lane's turn or else its own.
     pub(in crate::job) fn list(&mut self, head: JobRef, lane_turn: Option<Sequence>) -> Step<()> {
-        if let Some(row) = self.delivery(head.delivery)? {
+        if let Some(row) = self.delivery(head.delivery)?
+            && !row.job.as_ref().and_then(|job| job.aside).is_some_and(Aside::is_unlisted)
+        {
             let turn = lane_turn.or(row.job.as_ref().and_then(|job| job.turn));
             self.put_delivery(head.delivery, Some(DeliveryRow { listed: true, turn, ..row }));
         }

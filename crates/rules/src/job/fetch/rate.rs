@@ -4,33 +4,29 @@
 //! its time. A task subtracts the starts that have left the window, oldest first. If the task is late, fewer jobs start
 //! than the limit allows, and never more. A group without recent starts has no entry.
 
-mod parking;
-
-use std::ops::Bound::Included;
-use std::sync::Arc;
-use std::time::Duration;
+pub(in crate::job) mod holds;
+pub(crate) mod named;
+pub(in crate::job) mod parking;
+mod window;
 
 use serde::{Deserialize, Serialize};
 
+use self::window::Window;
 use crate::apply::{Step, Stop};
 use crate::id::QueueNumber;
 use crate::job::limits::{RATE_MAX, RATE_WINDOW_MAX};
 use crate::job::request::check::check_span;
-use crate::job::transaction::range_cache::RangeKey as _;
 use crate::job::transaction::{Job, Tally, Transaction};
-use crate::job::{JobKey, JobQueueChange, JobQueueRow, JobValue, JobWhy, Span};
+use crate::job::{JobKey, JobQueueChange, JobQueueRow, JobWhy, Span};
 use crate::outcome::Rejection;
 use crate::planted;
 use crate::queue::create::check_range;
-use crate::record::RecordKey;
 use crate::stamp::Stamp;
 use crate::state::{Core, Task};
 use crate::time::Timestamp;
 
-/// The most by which the time of a start is rounded up.
-const ROUNDING_MAX: Duration = Duration::from_secs(1);
-/// The name under which a queue's own starts are counted. No group has it.
-const WHOLE_QUEUE: &str = "";
+/// The name under which starts are counted if they are not counted by group. No group has it.
+const NO_GROUP: &str = "";
 
 /// The most jobs that start in any window of a given length.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -42,12 +38,6 @@ pub struct RateLimit {
 }
 
 impl RateLimit {
-    /// Rounds a time up by at most 1% of the window, so that starts share their entries and timers.
-    fn rounded(self, now: Timestamp) -> Timestamp {
-        let step = Span(self.per.0 / 100).duration().min(ROUNDING_MAX);
-        now.floor(step).plus(step)
-    }
-
     fn check(self, [max, per]: [&'static str; 2]) -> Result<(), Rejection> {
         check_range(max, self.max, 1, RATE_MAX)?;
         check_span(per, Some(self.per), Span::seconds(1), RATE_WINDOW_MAX)
@@ -62,6 +52,10 @@ enum Scope {
 }
 
 impl Job {
+    fn group_or_none(&self) -> &str {
+        self.row.group.as_ref().map_or(NO_GROUP, |group| &group.id)
+    }
+
     /// Returns the limit that applies to its next start.
     fn rate_limit(&self, scope: Scope) -> Option<RateLimit> {
         let skips_resumes = match scope {
@@ -75,10 +69,13 @@ impl Job {
 impl JobQueueRow {
     /// Returns whether it needs [`Task::Rates`].
     pub(crate) fn has_rate_work(&self) -> bool {
-        self.rate_limit.is_some() || self.may_have_parked_lanes() || self.held_until.is_some()
+        self.rate_limit.is_some()
+            || self.may_have_parked_lanes()
+            || self.held_until.is_some()
+            || self.held_groups > 0
     }
 
-    pub(in crate::job) fn hold_after(&self, now: Timestamp) -> Option<Timestamp> {
+    pub(crate) fn hold_after(&self, now: Timestamp) -> Option<Timestamp> {
         self.held_until.filter(|until| *until > now)
     }
 
@@ -99,11 +96,14 @@ impl JobQueueRow {
         let group_rate_skips_resumes = change
             .group_rate_limit
             .map_or(self.group_rate_skips_resumes, |new| new.is_some() && change.group_rate_skips_resumes);
+        let limit = change.limit.as_ref().unwrap_or(&self.limit).clone();
         let is_unparking = self.is_unparking
+            || self.limit.is_some() && limit != self.limit
             || group_rate_skips_resumes && !self.group_rate_skips_resumes
             || most(group_rate_limit) > most(self.group_rate_limit)
             || self.rate_limit.is_some() && rate_limit.is_none();
         Ok(Self {
+            limit,
             rate_limit,
             group_rate_limit,
             rate_skips_resumes,
@@ -120,9 +120,10 @@ impl JobQueueRow {
         }
     }
 
-    /// Returns the prefix of the starts by time.
-    fn starts(&self, scope: Scope) -> JobKey {
-        JobKey::new(self.queue, if matches!(scope, Scope::Group) { "group_starts" } else { "starts" }, "")
+    fn window(&self, scope: Scope) -> Window {
+        let kind = if matches!(scope, Scope::Group) { "group_starts" } else { "starts" };
+        let per = self.limit(scope).map(|limit| limit.per);
+        Window { starts: JobKey::new(self.queue, kind, ""), totals: self.total(NO_GROUP), per }
     }
 
     fn total(&self, group: &str) -> JobKey {
@@ -130,42 +131,46 @@ impl JobQueueRow {
     }
 }
 
-/// Returns the time and the group of an entry of starts.
-fn parse_starts<'a>(key: &'a JobKey, prefix: &JobKey) -> (Timestamp, &'a str) {
-    let (time, group) = key.after(prefix).split_once('/').unwrap_or_default();
-    (Timestamp::from_millis(i64::from_str_radix(time, 16).unwrap_or_default()), group)
-}
-
 impl Core {
     /// Runs one step of [`Task::Rates`], and sets its timer once nothing more is due.
     pub(crate) fn slide_rate_windows(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
         let Some(queue) = self.jobs.queues.get(&number).cloned() else { return Ok(()) };
         let most = self.step_jobs();
-        let (done, next) = self.maintain(stamp, |transaction| {
+        let (done, next, ended) = self.maintain(stamp, |transaction| {
             let scopes = [Scope::Queue, Scope::Group];
             let expired = transaction
-                .each(scopes, |transaction, scope| transaction.expire_starts(&queue, scope, most))?;
-            let unparked = if queue.is_unparking { transaction.unpark_any(&queue, most)? } else { 0 };
-            let next =
-                transaction.each(scopes, |transaction, scope| transaction.next_expiry(&queue, scope))?;
-            Ok((expired.into_iter().fold(unparked, usize::max), next))
+                .each(scopes, |transaction, scope| transaction.slide_window(&queue, scope, most))?;
+            let unparked = if queue.is_unparking {
+                transaction.unpark_any(&queue, most)? + transaction.bring_back_affordable(&queue, most)?
+            } else {
+                0
+            };
+            let next = transaction
+                .each(scopes, |transaction, scope| transaction.next_expiry(&queue.window(scope)))?;
+            let ended = transaction.end_holds(queue.holds(), std::slice::from_ref(&queue), stamp.now)?;
+            Ok((expired.into_iter().fold(unparked, usize::max), next, ended))
         })?;
         if matches!(self.jobs.held_back.get(&number), Some(JobWhy::GroupRateLimited(..))) {
             self.jobs.held_back.remove(&number);
         }
         self.recheck_fetches(number);
-        if done >= most {
+        if ended.holds > 0 {
+            self.edit_job_queue(number, |row| row.held_groups = row.held_groups.saturating_sub(ended.holds));
+        }
+        if done >= most || ended.next_at.is_some_and(|at| at <= stamp.now) {
             return Err(Stop::Yield);
         }
         let held_until = queue.hold_after(stamp.now);
         if queue.is_unparking || held_until != queue.held_until {
-            let row = JobQueueRow { is_unparking: false, held_until, ..JobQueueRow::clone(&queue) };
-            self.jobs.queues.insert(number, Arc::new(row));
-            self.batch.records.insert(RecordKey::JobQueue(number));
+            self.edit_job_queue(number, |row| {
+                row.is_unparking = false;
+                row.held_until = held_until;
+            });
         }
         next.into_iter()
             .flatten()
             .chain(held_until)
+            .chain(ended.next_at)
             .for_each(|at| self.tasks.add_at(Task::Rates(number), at));
         Ok(())
     }
@@ -181,7 +186,7 @@ impl Transaction<'_> {
         if queue.hold_after(self.now).is_some() {
             return Ok(0);
         }
-        queue.rate_limit.map_or(Ok(u64::MAX), |limit| self.room(queue, limit, WHOLE_QUEUE))
+        queue.rate_limit.map_or(Ok(u64::MAX), |limit| self.room(queue, limit, NO_GROUP))
     }
 
     /// Returns the job's group and its limit, if it has reached that.
@@ -208,59 +213,22 @@ impl Transaction<'_> {
     /// Counts the start of a job, given as it was before its lease.
     pub(in crate::job) fn count_start(&mut self, job: &Job) -> Step<()> {
         let group = job.row.group.as_ref().map(|group| (Scope::Group, &*group.id));
-        for (scope, group) in [(Scope::Queue, WHOLE_QUEUE)].into_iter().chain(group) {
-            let Some(limit) = job.rate_limit(scope) else { continue };
-            let (prefix, at) = (job.queue.starts(scope), limit.rounded(self.now));
-            // Reading past the last start caches the absence of later ones. A lookup alone could miss on every
-            // attempt, because its key moves with the time.
-            let now = prefix.timed(at);
-            self.each([&now, &now.end()], |transaction, from| {
-                transaction.first(Included(from), &prefix.end(), 1)
-            })?;
-            for key in [now.with(group), job.queue.total(group)] {
-                let count = self.count(&key)?;
-                self.put(key, Some(JobValue::Count(count + 1)));
+        for (scope, group) in [(Scope::Queue, NO_GROUP)].into_iter().chain(group) {
+            if job.rate_limit(scope).is_some() {
+                let until = self.add_start(&job.queue.window(scope), group, 1)?;
+                self.tally(job.queue.queue, Tally::CountedUntil(until));
             }
-            self.tally(job.queue.queue, Tally::CountedUntil(at.plus(limit.per.duration())));
         }
+        self.count_cost(job)?;
         self.enforce_group_rate(job).map(drop)
     }
 
     /// Subtracts up to `most` entries of starts that have left the window. Returns their number.
-    fn expire_starts(&mut self, queue: &JobQueueRow, scope: Scope, most: usize) -> Step<usize> {
-        let (prefix, mut expired) = (queue.starts(scope), Vec::new());
-        let mut from = prefix.clone();
-        while expired.len() < most
-            && let Some((key, value)) = self.first(Included(&from), &prefix.end(), most + 1)?
-            && self.has_left_window(queue.limit(scope), parse_starts(&key, &prefix).0)
-        {
-            from = key.successor();
-            expired.push((key, value));
-        }
-        let subtract = |transaction: &mut Self, (key, value): (JobKey, JobValue)| {
-            let (group, count) = (parse_starts(&key, &prefix).1, value.count());
-            let unparked = if group == WHOLE_QUEUE { Ok(0) } else { transaction.unpark_group(queue, group) };
-            let left = transaction.count(&queue.total(group))?.saturating_sub(count);
-            transaction.put(queue.total(group), (left > 0).then_some(JobValue::Count(left)));
-            transaction.put(key, None);
-            unparked
-        };
-        Ok(self.each(expired, subtract)?.len())
-    }
-
-    fn has_left_window(&self, limit: Option<RateLimit>, at: Timestamp) -> bool {
-        // A start lies in the future only after the clock was reset.
-        limit.is_none_or(|limit| at.plus(limit.per.duration()) <= self.now)
-            || at > self.now.plus(ROUNDING_MAX)
-            || planted!(RateWindowForgotten) && at <= self.core.jobs.resumed_at
-    }
-
-    /// Returns when the oldest start leaves the window.
-    fn next_expiry(&mut self, queue: &JobQueueRow, scope: Scope) -> Step<Option<Timestamp>> {
-        let Some(limit) = queue.limit(scope) else { return Ok(None) };
-        let prefix = queue.starts(scope);
-        let first = self.first(Included(&prefix), &prefix.end(), 1)?;
-        Ok(first.map(|(key, _)| parse_starts(&key, &prefix).0.plus(limit.per.duration())))
+    fn slide_window(&mut self, queue: &JobQueueRow, scope: Scope, most: usize) -> Step<usize> {
+        let expired = self.expire_starts(&queue.window(scope), most, planted!(RateWindowForgotten))?;
+        let groups = expired.iter().map(|starts| &*starts.group).filter(|group| *group != NO_GROUP);
+        self.each(groups, |transaction, group| transaction.unpark_group(queue, group))?;
+        Ok(expired.len())
     }
 
     /// Returns why a queue's ready jobs cannot start, if a hold or a rate limit explains it.
@@ -268,8 +236,11 @@ impl Transaction<'_> {
         if let Some(until) = queue.hold_after(self.now) {
             return Ok(Some(JobWhy::Held(until)));
         }
+        if let Some(why) = self.gate_why(queue)? {
+            return Ok(Some(why));
+        }
         if self.starts_allowed(queue)? == 0 {
-            let until = self.next_expiry(queue, Scope::Queue)?;
+            let until = self.next_expiry(&queue.window(Scope::Queue))?;
             return Ok(queue.rate_limit.zip(until).map(|(limit, until)| JobWhy::RateLimited(limit, until)));
         }
         let Some(limit) = queue.group_rate_limit else { return Ok(None) };

@@ -86,7 +86,7 @@ impl Core {
                 continue;
             }
             if !self.is_behind(&queue, asked_at) && unserved.as_ref() != Some(&command) {
-                let (jobs, why) = self.maintain(stamp, |transaction| transaction.fetch(&queue, fetch))?;
+                let (jobs, why) = self.run_fetch(&queue, fetch, stamp)?;
                 self.note_held_back(number, fetch, &jobs, why);
                 if let Some((worker, fetch_number)) = &fetch.worker {
                     self.note_holder(worker, *fetch_number, &jobs);
@@ -138,6 +138,7 @@ impl Core {
     }
 
     pub(crate) fn answer_fetch(&mut self, queue: QueueNumber, id: WaiterId, outcome: Outcome) {
+        self.renew_claims(queue);
         self.jobs.end_fetch(queue, id);
         self.tasks.answer(id, outcome);
     }
@@ -153,6 +154,7 @@ impl Core {
             || self.defer_leases
             || self.sweeps.is_voiding(number)
             || self.tasks.has(Task::Rates(number))
+            || self.has_limit_work(number)
             || queue.first_due(true).is_some_and(|due| due <= self.elapsed_to(now))
     }
 }

@@ -166,6 +166,7 @@ impl Transaction<'_> {
         let core = self.core;
         core.queues.get(&queue.queue).is_some_and(|state| !core.is_paused(state))
             && queue.held_until.is_none_or(|until| until <= self.now)
+            && core.limit_hold(queue, self.now).is_none()
             && (core.jobs.roster.has_connected(queue.queue, self.now)
                 || core.was_polled(queue.queue, self.now))
     }

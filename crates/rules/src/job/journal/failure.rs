@@ -1,6 +1,8 @@
 //! Failed steps. A stored failure is replayed until it is superseded, and the step's next try then takes its place.
 
-use super::{Place, StepKind, StepRow, StepState, StepStored, StepView};
+use std::time::Duration;
+
+use super::{NewStep, Place, StepAction, StepKind, StepRow, StepState, StepStored, StepView};
 use crate::apply::Step;
 use crate::evidence::error_summary;
 use crate::job::limits::RETRY_LIMIT_MAX;
@@ -12,6 +14,8 @@ use crate::planted;
 /// What follows a failed try of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AfterFailure {
+    /// The step has no retries left. As [`Self::Final`], or as [`Self::Retry`] if a circuit breaker refunds the try.
+    Exhausted(Option<Span>),
     /// It is replayed until the job's steps are discarded.
     Final,
     /// It is replayed until the handler passes it on.
@@ -54,14 +58,44 @@ impl Transaction<'_> {
     pub(super) fn mark_failed(&self, job: &Job, run: &mut StepRow, tries: u32, then: AfterFailure) {
         run.state = StepState::Failed;
         run.tries = tries;
-        run.is_final = then == AfterFailure::Final;
+        run.is_final = matches!(then, AfterFailure::Exhausted(_) | AfterFailure::Final);
         let AfterFailure::Retry(delay) = then else { return };
-        let delay = delay.map_or_else(|| self.retry_delay(job, tries.saturating_sub(1)), Span::duration);
+        let delay = self.delay_of_try(job, run, delay);
         if delay.is_zero() {
             run.superseded = true;
         } else {
             run.state = StepState::Pending;
             run.deadline = Some(self.core.jump.end(self.now, delay));
+        }
+    }
+
+    fn delay_of_try(&self, job: &Job, run: &StepRow, given: Option<Span>) -> Duration {
+        let retries = run.tries.saturating_sub(run.tries_refunded).saturating_sub(1);
+        given.map_or_else(|| self.retry_delay(job, retries), Span::duration)
+    }
+
+    /// Reports a failure of a step with its own retries to the breakers, which may refund it. The caller saves the job.
+    pub(super) fn count_try(&mut self, job: &mut Job, run: &mut StepRow, new: &NewStep) {
+        let StepAction::Fail { then: AfterFailure::Exhausted(delay) | AfterFailure::Retry(delay), .. } =
+            new.action
+        else {
+            return;
+        };
+        // This is how a worker shows the error of a step without retries. It counts if it then fails the job.
+        let is_only_shown = run.superseded && new.replay.is_some();
+        if is_only_shown || !job.can_suspend() {
+            return;
+        }
+        let Some(least) = self.count_failed_try(job, new.result.as_deref()) else { return };
+        let delay = self.delay_of_try(job, run, delay).max(least.duration());
+        run.tries_refunded = run.tries_refunded.saturating_add(1);
+        run.state = StepState::Pending;
+        run.deadline = Some(self.core.jump.end(self.now, delay));
+        run.superseded = false;
+        if std::mem::take(&mut run.is_final) {
+            // The handler will not receive this error after all.
+            run.order = None;
+            run.set_replay(None);
         }
     }
 
@@ -75,6 +109,10 @@ impl Transaction<'_> {
         row.tries = row.tries.max(failure.tries.saturating_add(1));
         row.failed_attempt = failure.failed_attempt;
         let mut next = job.clone();
+        if !row.is_failure() {
+            self.count_success(job);
+            next.edit().failed_round = None;
+        }
         if row.renews_retries() && !planted!(RetriesNotRenewed) {
             next.renew_retries();
         }

@@ -49,7 +49,9 @@ impl DeliveryRow {
 impl Job {
     /// Notes that its next run continues this attempt.
     pub(in crate::job) fn await_resumption(&mut self) {
-        let is_apart = self.queue.rate_skips_resumes || self.queue.group_rate_skips_resumes;
+        let is_apart = self.queue.rate_skips_resumes
+            || self.queue.group_rate_skips_resumes
+            || self.queue.limit.is_some();
         self.edit().resumption = Some(if is_apart { Resumption::Apart } else { Resumption::InLine });
     }
 

@@ -216,6 +216,9 @@ pub struct StepRow {
     /// How often a run has been tried; 0 if it never failed.
     #[serde(skip_serializing_if = "is_default")]
     pub tries: u32,
+    /// How many of those tries do not count, because a circuit breaker was open.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tries_refunded: u32,
     /// Whether it is a failure that cannot be superseded.
     #[serde(skip_serializing_if = "is_default")]
     pub is_final: bool,

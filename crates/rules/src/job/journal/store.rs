@@ -10,7 +10,7 @@ use crate::id::LeaseGeneration;
 use crate::job::limits::{NAME_BYTES_MAX, PAGE_BYTES, SPAN_MAX, STEPS_LOADED_BYTES_MAX};
 use crate::job::request::check::{check_count, check_span, check_text};
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{JobId, JobOutcome, JobQueueRow, JobTarget, Policy, Span};
+use crate::job::{JobId, JobOutcome, JobQueueRow, JobTarget, Span};
 use crate::outcome::Rejection;
 use crate::planted;
 use crate::time::Timestamp;
@@ -97,7 +97,9 @@ impl NewStep {
             StepAction::Fail { .. } if self.kind != StepKind::Run => {
                 return Err(Rejection::out_of_range("error", "set", "none, unless the kind is run"));
             }
-            StepAction::Fail { then: AfterFailure::Retry(delay), .. } => {
+            StepAction::Fail {
+                then: AfterFailure::Exhausted(delay) | AfterFailure::Retry(delay), ..
+            } => {
                 check_span("retry_delay", delay, Span::ZERO, SPAN_MAX)?;
             }
             StepAction::Fail { .. } | StepAction::Store => {}
@@ -128,7 +130,7 @@ pub(super) fn refusal(job: &Job, step: &StepRow, replaced: Option<&StepRow>) -> 
         return Some(format!("its name is limited to {limit}"));
     }
     let policy = job.queue.policy;
-    if step.is_pending() && matches!(policy, Policy::Short | Policy::Stately) {
+    if step.is_pending() && !job.can_suspend() {
         return Some(format!("under the policy {}, a newer job could replace one that waits", policy.word()));
     }
     job.row.journal.clone().unwrap_or_default().limit_passed_by(step, replaced)
@@ -192,11 +194,14 @@ impl Transaction<'_> {
             }
             return self.found(job, found.clone());
         }
-        let mut row = self.step_row(job, new);
+        let mut row = self.step_row(job, new, stored);
         let long_replay = row.set_replay(new.replay.as_ref());
         if let Some(reason) = refusal(job, &row, stored.map(|step| &*step.row)) {
             return Ok(new.refused(&reason));
         }
+        let mut next = job.clone();
+        self.count_try(&mut next, &mut row, new);
+        let long_replay = long_replay.filter(|_| row.long_replay_bytes > 0);
         let signal = steps.iter().find(|step| {
             new.kind == StepKind::Wait && step.row.is(StepKind::Signal, &new.name) && step.row.is_pending()
         });
@@ -205,12 +210,11 @@ impl Transaction<'_> {
             let step =
                 StepView { number: old.number, row: row.into(), result: new.result.clone(), long_replay };
             return match new.kind {
-                StepKind::Run => self.store_next_try(job, &old.row, step),
+                StepKind::Run => self.store_next_try(&next, &old.row, step),
                 _ => self.reopen_wait(job, &old.row, step, signal),
             };
         }
         let signal = signal.map(|signal| self.with_result(&place, signal)).transpose()?;
-        let mut next = job.clone();
         self.extend_index(&mut next)?;
         let appended = self.append(&mut next, row, new.result.clone(), long_replay);
         let mut step = StepView { result: None, long_replay: None, ..appended };
@@ -223,7 +227,7 @@ impl Transaction<'_> {
         self.replace(job, &next).map(|()| StepStored::Stored(step, None))
     }
 
-    fn step_row(&self, job: &Job, new: &NewStep) -> StepRow {
+    fn step_row(&self, job: &Job, new: &NewStep, stored: Option<&StepView>) -> StepRow {
         let mut row = StepRow {
             kind: new.kind,
             name: new.name.clone(),
@@ -231,6 +235,7 @@ impl Transaction<'_> {
             order: new.order,
             started_at: self.now,
             result_bytes: new.result.as_deref().map_or(0, str::len) as u32,
+            tries_refunded: stored.map_or(0, |step| step.row.tries_refunded),
             ..StepRow::default()
         };
         if new.kind == StepKind::Run {

@@ -4,12 +4,16 @@ use super::{Place, StepKind, StepPage, Suspension};
 use crate::apply::Step;
 use crate::job::limits::SPAN_MAX;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{JobId, JobOutcome, JobState, Span};
+use crate::job::{JobId, JobOutcome, JobState, Policy, Span};
 use crate::outcome::Rejection;
 use crate::planted;
 use crate::time::Timestamp;
 
 impl Job {
+    pub(super) fn can_suspend(&self) -> bool {
+        !matches!(self.queue.policy, Policy::Short | Policy::Stately)
+    }
+
     /// Forgets its last suspension, along with the start time if that came from it and has not passed.
     pub(in crate::job) fn forget_suspension(&mut self, now: Timestamp) {
         if self.row.journal.is_some()

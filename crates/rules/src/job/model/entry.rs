@@ -38,6 +38,9 @@
 //! | `rate` | group, or none | count | the starts in the window of a rate limit |
 //! | `starts`, `group_starts` | time, group | count | the same starts, by time |
 //! | `parked` | group, lane | count of 1 | lanes that a rate limit keeps out of the ready index |
+//! | `aside` | cost or group, order | reference | jobs that a named limit or a hold keeps out of the ready index |
+//! | `held`, `hold_ends` | group; time, group | count: the end in milliseconds; of 1 | held groups |
+//! | `limit` | name, and `rate`, `grouped`, `starts`, `held` or `hold_ends` | count | named limits, under [`QueueNumber::NONE`] |
 //! | `unscheduled` | minute, key | count | a deleted schedule's last occurrence in milliseconds, if that was recent |
 //! | `sample` | time, newest first | sample | statistics |
 //! | `bundle`, `vars` | version | text | the app's versions, under [`QueueNumber::NONE`] |

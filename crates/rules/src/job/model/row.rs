@@ -10,8 +10,8 @@ use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::job::declaration::{Declaration, Pass, SettingSet};
 use crate::job::model::settings::SparseSettings;
 use crate::job::{
-    BatchPlace, Caller, Dedup, FlowPlace, JobGroup, JobId, JobIdentity, JobSettings, Journal, Policy,
-    RateLimit, Resumption, SentAs, Span, Stream,
+    Aside, BatchPlace, Breakers, Caller, CircuitBreaker, Dedup, FlowPlace, JobGroup, JobId, JobIdentity,
+    JobSettings, Journal, Policy, RateLimit, Resumption, SentAs, Span, Stream,
 };
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
@@ -233,6 +233,12 @@ pub struct JobRow {
     /// In a dead letter or a redriven job, the creation order of the first job. Version 0.4 did not record this.
     #[serde(skip_serializing_if = "is_default")]
     pub sent_order: Option<Sequence>,
+    /// The round of its queue's [`Breakers`] in which it first failed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failed_round: Option<u64>,
+    /// Why a fetch has set it aside. This applies only while it is due.
+    #[serde(skip_serializing_if = "is_default")]
+    pub aside: Option<Aside>,
 }
 
 impl JobRow {
@@ -347,6 +353,9 @@ pub struct JobQueueRow {
     pub queue: QueueNumber,
     /// The policy. SQL finds it at the start of the JSON.
     pub policy: Policy,
+    /// The named limit that it uses. SQL finds it right after the policy.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub limit: Option<Box<str>>,
     /// The defaults for new jobs.
     pub settings: JobSettings,
     /// The number of queued jobs above which it warns, or 0 for the default.
@@ -376,12 +385,18 @@ pub struct JobQueueRow {
     /// The creation order from which the scope of a job's steps includes this queue.
     #[serde(default, skip_serializing_if = "is_default")]
     pub scoped_from: Option<Sequence>,
-    /// Whether a rate limit was raised or removed, and its entries have yet to follow.
+    /// Whether a rate limit was raised, changed or removed, and its entries have yet to follow.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_unparking: bool,
     /// The end of its last hold, before which no job starts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub held_until: Option<Timestamp>,
+    /// The number of groups that it holds.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub held_groups: u64,
+    /// The settings of its circuit breaker.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub circuit_breaker: Option<CircuitBreaker>,
     /// Whether it serves its groups in turn.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fair: bool,
@@ -409,6 +424,9 @@ pub struct JobQueueRow {
     /// Whether it has received a plain message that names a task.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) has_task_messages: bool,
+    /// The state of its circuit breakers.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub breakers: Breakers,
 }
 
 /// The times of a job queue's subscription to an event.

@@ -131,6 +131,9 @@ pub struct JobSettings {
     /// Replaces the `task` in that copy's payload. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_failure_task: Option<Box<str>>,
+    /// What a start adds to its queue's named limit. Range: 0 to 10^12. Default: none, which counts as 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cost: Option<u64>,
 }
 
 impl Default for JobSettings {
@@ -150,6 +153,7 @@ impl Default for JobSettings {
             rerun_lost: false,
             on_failure: None,
             on_failure_task: None,
+            cost: None,
         }
     }
 }
@@ -187,6 +191,8 @@ pub(in crate::job) struct SparseSettings {
     on_failure: Option<Box<str>>,
     #[serde(skip_serializing_if = "is_default")]
     on_failure_task: Option<Box<str>>,
+    #[serde(skip_serializing_if = "is_default")]
+    cost: Option<u64>,
 }
 
 fn is_retry_limit(limit: &u32) -> bool {
@@ -225,6 +231,8 @@ pub struct JobOptions {
     pub on_failure: Option<Option<Box<str>>>,
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub on_failure_task: Option<Option<Box<str>>>,
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub cost: Option<Option<u64>>,
 }
 
 /// Distinguishes a null field from a missing one.
@@ -261,6 +269,7 @@ impl JobOptions {
             rerun_lost: self.rerun_lost.unwrap_or(base.rerun_lost),
             on_failure: self.on_failure.as_ref().unwrap_or(&base.on_failure).clone(),
             on_failure_task: self.on_failure_task.as_ref().unwrap_or(&base.on_failure_task).clone(),
+            cost: self.cost.unwrap_or(base.cost),
         }
     }
 }

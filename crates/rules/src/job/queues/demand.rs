@@ -19,7 +19,7 @@ use crate::stamp::Stamp;
 use crate::state::Core;
 
 impl JobQueueRow {
-    fn runs_one_per_key(&self) -> bool {
+    pub(in crate::job) fn runs_one_per_key(&self) -> bool {
         matches!(self.policy, Policy::KeyStrictFifo | Policy::Singleton | Policy::Stately)
     }
 }
@@ -39,7 +39,11 @@ impl Core {
     pub(crate) fn known_demand(&self, queue: &QueueState, counters: &CountersRow) -> Option<u64> {
         let unblocked = self.within_concurrency(queue, counters);
         let has_limits = self.jobs.queues.get(&queue.number()).is_some_and(|row| {
-            row.runs_one_per_key() || row.has_rate_work() || self.jobs.group_limits.contains_key(&row.queue)
+            row.runs_one_per_key()
+                || row.has_rate_work()
+                || row.is_gated()
+                || !row.breakers.are_closed()
+                || self.jobs.group_limits.contains_key(&row.queue)
         });
         (unblocked == 0 || !has_limits).then_some(counters.leased + unblocked)
     }
@@ -65,12 +69,17 @@ impl Transaction<'_> {
         };
         let startable = if row.runs_one_per_key() {
             self.free_keys(row)?
-        } else if row.group_rate_limit.is_some() || core.jobs.group_limits.contains_key(&row.queue) {
+        } else if row.group_rate_limit.is_some()
+            || !row.breakers.are_closed()
+            || core.jobs.group_limits.contains_key(&row.queue)
+        {
             let resumed = if row.group_rate_skips_resumes { self.count(&row.resumed_count())? } else { 0 };
             counters.ready.saturating_sub(self.beyond_group_limits(row)?).max(resumed)
         } else {
             most
         };
+        let startable =
+            startable.min(self.gate_demand(row, counters.ready)?).min(self.breaker_demand(row, None)?);
         let resumed = if row.resumes_despite_rate(self.now) { self.count(&row.resumed_count())? } else { 0 };
         Ok(counters.leased + most.min(startable).min(self.starts_allowed(row)?.saturating_add(resumed)))
     }
@@ -126,11 +135,12 @@ impl Transaction<'_> {
         Ok(first.and_then(|(key, _)| key.after(&lanes).split(JobKey::SEPARATOR).next().map(Into::into)))
     }
 
-    /// Returns the number of jobs that a group's rate limit, and the limit that workers last asked for, let it start.
+    /// Returns the number of jobs that a group's rate limit, its breaker and the limit that workers last asked for let it start.
     fn group_room(&mut self, queue: &JobQueueRow, group: &str, tier: Option<&str>) -> Step<u64> {
         let by_rate = queue.group_rate_limit.map_or(Ok(u64::MAX), |limit| self.room(queue, limit, group));
-        let Some(limit) = self.core.jobs.group_limits.get(&queue.queue) else { return by_rate };
+        let room = self.breaker_demand(queue, Some(group))?.min(by_rate?);
+        let Some(limit) = self.core.jobs.group_limits.get(&queue.queue) else { return Ok(room) };
         let active = self.group_counts(queue.queue, group)?.active;
-        Ok(by_rate?.min(limit.of_tier(tier).saturating_sub(active)))
+        Ok(room.min(limit.of_tier(tier).saturating_sub(active)))
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::job::limits::{
-    COPIED_BYTES_MAX, DATA_BYTES_MAX, JOBS_MAX, KEY_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX, OUTPUT_BYTES_MAX,
-    OUTPUT_ERROR_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX, TIERS_MAX, TRACE_BYTES_MAX, TRACE_ENTRIES_MAX,
-    TRACE_KEY_BYTES_MAX, WEIGHT_MAX,
+    COPIED_BYTES_MAX, COST_MAX, DATA_BYTES_MAX, JOBS_MAX, KEY_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX,
+    OUTPUT_BYTES_MAX, OUTPUT_ERROR_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX, TIERS_MAX, TRACE_BYTES_MAX,
+    TRACE_ENTRIES_MAX, TRACE_KEY_BYTES_MAX, WEIGHT_MAX,
 };
 use crate::job::{
     JobAction, JobGroup, JobKey, JobOptions, JobQueueChange, JobQueueRow, JobTarget, NewJob, Policy, Span,
@@ -75,16 +75,16 @@ pub(in crate::job) fn check_text(
 }
 
 pub(in crate::job) fn check_queue_name(name: &str) -> Result<(), Rejection> {
+    check_name("queue_id", name)
+}
+
+pub(in crate::job) fn check_name(field: &'static str, name: &str) -> Result<(), Rejection> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.~-".contains(&byte);
     if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(allowed) && !matches!(name, "." | "..")
     {
         return Ok(());
     }
-    Err(Rejection::out_of_range(
-        "queue_id",
-        name,
-        "1 to 255 of A-Z, a-z, 0-9, _, ., ~ and -, other than . and ..",
-    ))
+    Err(Rejection::out_of_range(field, name, "1 to 255 of A-Z, a-z, 0-9, _, ., ~ and -, other than . and .."))
 }
 
 pub(in crate::job) fn check_annotations(annotations: &BTreeMap<String, String>) -> Result<(), Rejection> {
@@ -214,6 +214,7 @@ impl Core {
         options: &JobOptions,
     ) -> Result<(), Rejection> {
         check_range("retry_limit", options.retry_limit.unwrap_or_default(), 0, RETRY_LIMIT_MAX)?;
+        check_range("cost", options.cost.flatten().unwrap_or_default(), 0, COST_MAX)?;
         check_span("retry_delay", options.retry_delay, Span::ZERO, SPAN_MAX)?;
         check_span("retry_delay_max", options.retry_delay_max.flatten(), Span::ZERO, SPAN_MAX)?;
         check_span("expire_in", options.expire_in, SECOND, LEASE_MAX)?;

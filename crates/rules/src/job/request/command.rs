@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::id::{LeaseGeneration, MessageId, Sequence};
 use crate::job::worker::Worker;
 use crate::job::{
-    AddMembers, ChildQuery, Declare, ExternalBatch, FollowedJob, JobEdit, JobGroup, JobId, JobOptions,
-    JobState, NewBatch, NewCall, NewReport, NewSchedule, NewSignal, NewStep, OnParentFailure, Policy,
-    RateLimit, Search, SettingSet, Span,
+    AddMembers, ChildQuery, CircuitBreaker, Declare, ExternalBatch, FollowedJob, JobEdit, JobGroup, JobId,
+    JobOptions, JobState, LimitSettings, NewBatch, NewCall, NewReport, NewSchedule, NewSignal, NewStep,
+    OnParentFailure, Policy, RateLimit, Search, SettingSet, Span,
 };
 use crate::time::Timestamp;
 
@@ -33,6 +33,8 @@ pub enum JobCommand {
     CancelBatch(JobId),
     /// Lists a page of a call's outcomes.
     Children(Box<str>, ChildQuery),
+    /// Closes the circuit breaker of a queue's group, or with `None` all the queue's breakers.
+    CloseBreaker(Box<str>, Option<Box<str>>),
     /// Applies up to 10,000 steps in order, in any queues. If one fails, none is applied.
     Commit(Vec<JobStep>),
     /// Creates a batch with its first members.
@@ -41,6 +43,8 @@ pub enum JobCommand {
     CreateQueue(Box<str>, Policy, Box<JobQueueChange>),
     /// Declares queues and their tasks.
     Declare(Box<Declare>),
+    /// Deletes the limit with this name, unless a queue uses it.
+    DeleteLimit(Box<str>),
     /// Deletes the schedule with this key, if it exists.
     DeleteSchedule(Box<str>, Box<str>),
     /// Leases jobs.
@@ -57,18 +61,28 @@ pub enum JobCommand {
     GetBatch(JobId),
     /// Lists the stored jobs of the flow with this ID, in creation order.
     GetFlow(JobId),
+    /// Reads the limit with this name.
+    GetLimit(Box<str>),
     /// Reads a job queue.
     GetQueue(Box<str>),
     /// Finds the longest wait of each of these groups.
     GroupWaits(Box<str>, Vec<Box<str>>),
     /// Starts no job before this time or that of an earlier hold. `None` ends the hold.
     Hold(Box<str>, Option<StartTime>),
+    /// The same for one group. If the queue's limit is per group, it applies to all the queues of that limit.
+    HoldGroup(Box<str>, Box<str>, Option<StartTime>),
+    /// The same for all the queues of the limit with this name, or for one group in them.
+    HoldLimit(Box<str>, Option<Box<str>>, Option<StartTime>),
+    /// The same for all the queues that share this queue's limit.
+    HoldLimitOf(Box<str>, Option<StartTime>),
     /// Makes a suspended job ready without ending a wait, and raises its [`crate::job::Journal::linger`].
     Linger(Box<str>, JobId, Span),
     /// Lists up to this many batches that are older than the given one.
     ListBatches(Option<JobId>, usize),
     /// Lists up to this many groups after the given one, by ID.
     ListGroups(Box<str>, Option<Box<str>>, usize),
+    /// Lists the named limits.
+    ListLimits,
     /// Lists up to this many job queues after the given name.
     ListQueues(Option<Box<str>>, usize),
     /// Lists up to this many schedules, of one queue or all, after the given [`crate::job::ScheduleRow::id`].
@@ -79,6 +93,8 @@ pub enum JobCommand {
     Publish(Box<str>, Box<NewJob>),
     /// Deletes the page of jobs that [`JobCommand::Find`] would return.
     Purge(Box<str>, Find),
+    /// Creates or changes the limit with this name.
+    PutLimit(Box<str>, LimitSettings),
     /// Creates or replaces a schedule.
     PutSchedule(Box<str>, Box<NewSchedule>),
     /// Replaces queued dead letters with new jobs in another queue.
@@ -181,6 +197,10 @@ pub struct JobQueueChange {
     pub fair: Option<bool>,
     /// The jobs that a group of a fair queue starts per turn, for up to 100 tiers. Range: 1 to 1,000. Default: 1.
     pub tier_weights: Option<BTreeMap<Box<str>, u32>>,
+    /// The named limit to use. `Some(None)` removes it.
+    pub limit: Option<Option<Box<str>>>,
+    /// The circuit breaker. `Some(None)` removes it.
+    pub circuit_breaker: Option<Option<CircuitBreaker>>,
     /// The settings that return to their declared value, or else their default.
     pub reset: SettingSet,
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use crate::apply::{Step, Stop};
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
+use crate::job::fetch::rate::holds::HoldScope;
 use crate::job::transaction::Transaction;
 use crate::job::{JobCommand as C, JobCommand, JobOutcome, JobQueueRow, Policy};
 use crate::outcome::Rejection;
@@ -29,67 +30,68 @@ impl Core {
         command: &JobCommand,
         stamp: &Stamp,
     ) -> Step<Option<JobOutcome>> {
+        self.check_costs(command)?;
         let mut transact = |rule: &dyn Fn(&mut Transaction<'_>) -> _| self.transact(stamp, rule);
         let outcome = match command {
-            C::AddToBatch(batch, add) => transact(&|transaction| transaction.add_to_batch(*batch, add)),
+            C::AddToBatch(batch, add) => transact(&|txn| txn.add_to_batch(*batch, add)),
             C::AwaitBacklogs(queues) => self.await_backlogs(id, queues, stamp),
             C::AwaitCancellation(batch) => self.await_cancellation(id, *batch, stamp),
-            C::BlockedKeys(queue, after, limit) => {
-                transact(&|transaction| transaction.blocked_keys(queue, after.as_deref(), *limit))
-            }
-            C::Call(queue, new) => transact(&|transaction| transaction.call(queue, new)),
+            C::BlockedKeys(name, from, max) => transact(&|txn| txn.blocked_keys(name, from.as_deref(), *max)),
+            C::Call(queue, new) => transact(&|txn| txn.call(queue, new)),
             C::CancelBatch(batch) => self.cancel_batch(*batch, stamp),
-            C::Children(queue, query) => transact(&|transaction| transaction.list_children(queue, query)),
-            C::Commit(steps) => transact(&|transaction| transaction.run_steps(steps)),
-            C::CreateBatch(new, add) => transact(&|transaction| transaction.create_batch(new, add)),
+            C::Children(queue, query) => transact(&|txn| txn.list_children(queue, query)),
+            C::CloseBreaker(name, group) => self.close_breaker(name, group.as_deref(), stamp),
+            C::Commit(steps) => transact(&|txn| txn.run_steps(steps)),
+            C::CreateBatch(new, add) => transact(&|txn| txn.create_batch(new, add)),
             C::CreateQueue(name, policy, change) => self.create_job_queue(name, *policy, change, stamp),
             C::Declare(declare) => self.declare_queues(declare, stamp),
+            C::DeleteLimit(name) => self.delete_limit(name),
             C::DeleteSchedule(queue, key) => self.delete_schedule(queue, key, stamp),
             C::Fetch(queue, fetch) => return self.begin_fetch(id, queue, fetch, stamp).map(|()| None),
-            C::Find(queue, find) => transact(&|transaction| transaction.find(queue, find)),
-            C::FirstFlows(ranges) => transact(&|transaction| transaction.first_flows(ranges)),
-            C::Flow(jobs) => transact(&|transaction| transaction.send_flow(jobs)),
+            C::Find(queue, find) => transact(&|txn| txn.find(queue, find)),
+            C::FirstFlows(ranges) => transact(&|txn| txn.first_flows(ranges)),
+            C::Flow(jobs) => transact(&|txn| txn.send_flow(jobs)),
             C::Follow(jobs, wait) => return self.follow_jobs(id, jobs, *wait, stamp),
-            C::GetBatch(batch) => transact(&|transaction| transaction.show_batch(*batch)),
-            C::GetFlow(flow) => transact(&|transaction| transaction.flow_members(*flow)),
+            C::GetBatch(batch) => transact(&|txn| txn.show_batch(*batch)),
+            C::GetFlow(flow) => transact(&|txn| txn.flow_members(*flow)),
+            C::GetLimit(name) => self.get_limit(name, stamp),
             C::GetQueue(name) => self.get_job_queue(name, stamp),
             C::GroupWaits(name, groups) => self.group_waits(name, groups, stamp),
-            C::Hold(name, until) => self.hold_job_queue(name, *until, stamp),
-            C::Linger(queue, job, span) => transact(&|transaction| transaction.linger(queue, *job, *span)),
-            C::ListBatches(after, limit) => transact(&|transaction| transaction.list_batches(*after, *limit)),
+            C::Hold(name, until) => self.hold_job_queue(name, HoldScope::Queue, *until, stamp),
+            C::HoldGroup(name, group, end) => self.hold_job_queue(name, HoldScope::Group(group), *end, stamp),
+            C::HoldLimit(name, group, until) => self.hold_limit(name, group.as_deref(), *until, stamp),
+            C::HoldLimitOf(name, until) => self.hold_job_queue(name, HoldScope::Limit, *until, stamp),
+            C::Linger(queue, job, span) => transact(&|txn| txn.linger(queue, *job, *span)),
+            C::ListBatches(after, limit) => transact(&|txn| txn.list_batches(*after, *limit)),
             C::ListGroups(name, after, limit) => self.list_groups(id, name, after.as_deref(), *limit, stamp),
+            C::ListLimits => self.list_limits(stamp),
             C::ListQueues(after, limit) => self.list_job_queues(after.as_deref(), *limit, stamp),
-            C::ListSchedules(queue, after, limit) => {
-                Ok(self.list_schedules(queue.as_deref(), after.as_deref(), *limit))
-            }
+            C::ListSchedules(of, from, max) => Ok(self.list_schedules(of.as_deref(), from.as_deref(), *max)),
             C::PauseSchedule(queue, key, paused) => self.pause_schedule(queue, key, *paused, stamp),
-            C::Publish(event, job) => transact(&|transaction| transaction.publish(event, job)),
-            C::Purge(queue, find) => transact(&|transaction| transaction.purge(queue, find)),
+            C::Publish(event, job) => transact(&|txn| txn.publish(event, job)),
+            C::Purge(queue, find) => transact(&|txn| txn.purge(queue, find)),
+            C::PutLimit(name, settings) => self.put_limit(name, *settings, stamp),
             C::PutSchedule(queue, spec) => self.put_schedule(queue, spec, stamp),
-            C::Redrive(queue, redrive) => transact(&|transaction| transaction.redrive(queue, redrive)),
-            C::Related(queue, job, relation, page) => {
-                transact(&|transaction| transaction.related(queue, *job, *relation, page.as_ref()))
+            C::Redrive(queue, redrive) => transact(&|txn| txn.redrive(queue, redrive)),
+            C::Related(name, job, side, page) => {
+                transact(&|txn| txn.related(name, *job, *side, page.as_ref()))
             }
-            C::Report(queue, report) => transact(&|transaction| transaction.report(queue, report)),
-            C::Samples(name, from, to, limit) => {
-                transact(&|transaction| transaction.samples(name, *from, *to, *limit))
-            }
+            C::Report(queue, report) => transact(&|txn| txn.report(queue, report)),
+            C::Samples(name, from, to, limit) => transact(&|txn| txn.samples(name, *from, *to, *limit)),
             C::Search(search) => self.search(id, search, stamp),
-            C::Send(queue, jobs) => transact(&|transaction| transaction.send(queue, jobs)),
-            C::SendAfter(queue, jobs, after) => {
-                transact(&|transaction| transaction.send_after(queue, jobs, *after))
-            }
-            C::Settle(queue, settle) => transact(&|transaction| transaction.settle(queue, settle)),
-            C::SettleEach(jobs) => transact(&|transaction| transaction.settle_each(jobs)),
-            C::Signal(queue, new) => transact(&|transaction| transaction.signal(queue, new)),
-            C::Steps(name, job, at) => transact(&|transaction| transaction.list_steps(name, *job, *at)),
-            C::StoreSteps(queue, steps) => transact(&|transaction| transaction.store_steps(queue, steps)),
+            C::Send(queue, jobs) => transact(&|txn| txn.send(queue, jobs)),
+            C::SendAfter(queue, jobs, after) => transact(&|txn| txn.send_after(queue, jobs, *after)),
+            C::Settle(queue, settle) => transact(&|txn| txn.settle(queue, settle)),
+            C::SettleEach(jobs) => transact(&|txn| txn.settle_each(jobs)),
+            C::Signal(queue, new) => transact(&|txn| txn.signal(queue, new)),
+            C::Steps(name, job, at) => transact(&|txn| txn.list_steps(name, *job, *at)),
+            C::StoreSteps(queue, steps) => transact(&|txn| txn.store_steps(queue, steps)),
             C::Subscribe(queue, event, wanted) => self.subscribe_queue(queue, event, *wanted, stamp),
             C::Supervise(supervise) => self.supervise(id, supervise, stamp),
-            C::Update(queue, update) => transact(&|transaction| transaction.update(queue, update)),
+            C::Update(queue, update) => transact(&|txn| txn.update(queue, update)),
             C::UpdateQueue(name, change) => self.update_job_queue(name, change, stamp),
             C::Wait(queue, job, wait) => return self.wait_for_job(id, queue, *job, *wait, stamp),
-            C::Wake(name, id, step) => transact(&|transaction| transaction.wake(name, *id, step.as_deref())),
+            C::Wake(name, id, step) => transact(&|txn| txn.wake(name, *id, step.as_deref())),
         };
         outcome.map(Some)
     }

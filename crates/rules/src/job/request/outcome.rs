@@ -9,8 +9,9 @@ use crate::evidence::Blocker;
 use crate::id::Sequence;
 use crate::job::statistics::Sample;
 use crate::job::{
-    ChildPage, Declared, GroupCounts, JobBatchView, JobId, JobNews, JobQueueRow, JobReport, JobRow, JobState,
-    MemberCounts, Members, Policy, RateLimit, ScheduleRow, Searched, Signalled, StepPage, StepStored,
+    BreakerView, ChildPage, Declared, GroupCounts, JobBatchView, JobId, JobNews, JobQueueRow, JobReport,
+    JobRow, JobState, LimitSettings, LimitView, MemberCounts, Members, Policy, RateLimit, ScheduleRow,
+    Searched, Signalled, StepPage, StepStored,
 };
 use crate::queue::{DeliveryRow, LeaseRef, MessageContent, QueueView};
 use crate::time::Timestamp;
@@ -46,6 +47,8 @@ pub enum JobOutcome {
     Groups(Vec<(Box<str>, GroupCounts)>),
     /// Singleton keys, sorted.
     Keys(Vec<Box<str>>),
+    /// Named limits, sorted by name.
+    Limits(Vec<LimitView>),
     /// Jobs of a flow.
     Members(Members),
     /// A job queue.
@@ -54,6 +57,8 @@ pub enum JobOutcome {
     Queues(Vec<JobQueueView>),
     /// The result for each queued job of a redrive, in request order.
     Redriven(Vec<Redriven>),
+    /// The jobs that a failure has affected, and those among them that used no retry because a breaker is open.
+    Refunded(Vec<JobId>, Vec<JobId>),
     /// Samples, newest first.
     Samples(Vec<Arc<Sample>>),
     /// Schedules, sorted by queue and key.
@@ -245,10 +250,16 @@ pub struct JobQueueView {
     pub why: Option<JobWhy>,
     /// The first job that waits for a parent which has failed, or was cancelled or deleted.
     pub stuck: Option<(JobId, Blocker)>,
+    /// Its circuit breakers that are not closed.
+    pub breakers: Vec<BreakerView>,
     /// The latest sample.
     pub last_sample: Option<Arc<Sample>>,
     /// The end of its hold, while it is held.
     pub held_until: Option<Timestamp>,
+    /// The same for its named limit.
+    pub limit_held_until: Option<Timestamp>,
+    /// The first 100 groups that it or its limit holds, each with the end of its hold.
+    pub held_groups: Vec<(Box<str>, Timestamp)>,
 }
 
 /// A reason why jobs are not being delivered.
@@ -259,8 +270,21 @@ pub enum JobWhy {
     Cancelling,
     /// The stored jobs are being converted to a new policy or fairness.
     Converting,
+    /// A job costs more than its limit ever allows.
+    CostTooHigh {
+        /// The job.
+        job: JobId,
+        /// Its cost.
+        cost: u64,
+        /// The limit's name.
+        limit: Box<str>,
+        /// The limit's maximum.
+        max: u64,
+    },
     /// The last fetch found nothing that its priority or group filters allow.
     FilteredOut,
+    /// This group is held until this time.
+    GroupHeld(Box<str>, Timestamp),
     /// This group has reached the limit on its starts.
     GroupRateLimited(Box<str>, RateLimit),
     /// This group has this many active jobs, which is the limit that workers ask for.
@@ -273,6 +297,10 @@ pub enum JobWhy {
     KeySuspended(Box<str>, JobId),
     /// The ready jobs wait for earlier jobs with the same keys.
     KeysBusy,
+    /// This named limit is held until this time.
+    LimitHeld(Box<str>, Timestamp),
+    /// This named limit, or its window for this group, has no room for the next job, or keeps it for another queue.
+    LimitReached(Box<str>, LimitSettings, Option<Box<str>>),
     /// The queue has reached the limit on its starts, the oldest of which leaves the window at this time.
     RateLimited(RateLimit, Timestamp),
     /// The worker with this name still runs the handler of this aborted job, which keeps its place.
@@ -287,4 +315,6 @@ pub enum JobWhy {
     WorkersOutdated(JobId),
     /// As [`Self::WorkersBusy`], and in the worker with this name the handler of this job has outlived its lease.
     WorkersStuck(u64, u64, Box<str>, JobId),
+    /// A circuit breaker is open, or has no room while it recovers.
+    Breaker(Box<BreakerView>),
 }

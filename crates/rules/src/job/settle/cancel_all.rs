@@ -29,7 +29,9 @@ impl Core {
             return Err(Stop::Watch);
         }
         if self.maintain(stamp, |transaction| {
-            Ok(transaction.unpark_any(&queue, most)? + transaction.cancel_page(&queue, before, most)?)
+            let unparked =
+                transaction.unpark_any(&queue, most)? + transaction.bring_back_any(&queue, most)?;
+            Ok(unparked + transaction.cancel_page(&queue, before, most)?)
         })? > 0
         {
             return Err(Stop::Yield);

@@ -5,6 +5,7 @@
 //! | Keys and limits | They follow from the job's state, so [`Transaction::save`] frees them. |
 //! | The next debounced job of its key | It may start. |
 //! | Callers that wait, and viewers | They are woken, and the job is kept for them. |
+//! | Its queue's circuit breakers | A completion counts as a success. |
 //! | Its schedule | It records the outcome. |
 //! | Dead-letter and `on_complete` queues | They receive a copy, unless it is deleted. |
 //! | Its `on_failure` queue | It receives a copy if the job failed, was cancelled or expired. |
@@ -106,6 +107,7 @@ impl Transaction<'_> {
                     next.edit().blocking = false;
                 }
                 self.set_output(&mut next, output);
+                self.count_success(job);
                 (DeliveryState::Completed, None)
             }
             End::Deleted | End::Expired | End::Redriven => {

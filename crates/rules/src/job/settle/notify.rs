@@ -72,6 +72,7 @@ impl Transaction<'_> {
             .then(|| format!("on_failure/{}/{}", job.delivery.entered, job.row.failures_sent).into());
         copy.delivery.priority = 0;
         copy.configure_as(task.or_else(|| job.row.task.clone()), false);
+        copy.keep_cost_of(job);
         self.start(&mut copy, self.now);
         self.mark_as_copy(job, &mut copy, Some(state), reason, error);
         self.admit_copy(copy, &payload)

@@ -38,6 +38,9 @@ impl Core {
         for (key, value) in writes.index {
             self.jobs.index.put(key, value, commit);
         }
+        for (queue, breakers) in writes.breakers {
+            self.store_breakers(queue, breakers);
+        }
         for (queue, tally) in writes.tallies {
             self.count_tally(queue, tally, stamp);
         }
@@ -46,6 +49,9 @@ impl Core {
         }
         if let Some(at) = writes.chore_at {
             self.note_chore(at, stamp);
+        }
+        if let Some(limit) = writes.limit {
+            self.store_limit(limit);
         }
         for id in writes.unscheduled {
             self.write_schedule(id, None);
@@ -87,6 +93,9 @@ impl Core {
                 self.tasks.add(Task::Skipped(number));
             }
             Tally::Changed(id) => self.wake_job_waiters(number, id..=id),
+            Tally::ClaimedJob(limit, group, job, is_parked) => {
+                self.update_claims(limit, &group, job, is_parked)
+            }
             Tally::CountedUntil(at) => self.tasks.add_at(Task::Rates(number), at),
             Tally::DeadLetter => self.note_dead_letter_queue(number),
             Tally::Deleted(message) => self.forget_error(number, message),
@@ -101,7 +110,11 @@ impl Core {
                 counters.total_acked += u64::from(row.state == DeliveryState::Completed);
                 counters.total_dead += u64::from(row.state == DeliveryState::Dead);
                 self.note_finished(&row, start_at, stamp.now);
+                if row.state == DeliveryState::Dead {
+                    self.check_failed_jobs(number, stamp);
+                }
             }
+            Tally::LimitUsedUntil(limit, at) => self.tasks.add_at(Task::Limit(limit), at),
             Tally::Prolonged(lease, since) => self.claims.note_held(lease, number, since),
             Tally::Scheduled(job, state) => self.note_scheduled_end(number, &job, state),
             Tally::Sent => {
@@ -110,6 +123,7 @@ impl Core {
                 self.touch_counters_of(number);
             }
             Tally::Undone => counters.total_undone += 1,
+            Tally::Unguarded(failure) => self.note_unguarded(number, &failure),
         }
     }
 }

@@ -104,6 +104,7 @@ impl Job {
         }
         if self.is_due() {
             entries.extend(self.lane().map(|lane| (lane.at(self.place()), None)));
+            entries.extend(self.aside_entry().map(|key| (key, None)));
         }
         entries
     }
@@ -166,6 +167,7 @@ impl Transaction<'_> {
         }
         if let Some(old) = old {
             self.notify_viewers(old, new);
+            self.follow_claims(old, new);
         }
         self.recount_batch(old, new).map(|()| None)
     }
@@ -175,6 +177,15 @@ impl Transaction<'_> {
         new.unique_classes().iter().for_each(|class| _ = self.get(&new.unique(class)));
         _ = self.recount_groups(&old.queue, Some(old), Some(new));
         _ = self.head_of_lane(old);
+    }
+
+    pub(in crate::job) fn would_conflict(&mut self, old: &Job, new: &Job) -> Step<bool> {
+        let before = old.entries();
+        let added = new.entries().into_iter().filter(|entry| !before.contains(entry));
+        Ok(self
+            .each(added, |transaction, entry| transaction.conflict(new, &entry))?
+            .iter()
+            .any(Option::is_some))
     }
 
     /// Saves a change that adds no unique entry, so it cannot conflict.

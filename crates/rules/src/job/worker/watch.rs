@@ -78,9 +78,22 @@ impl Core {
         Ok(None)
     }
 
+    /// Returns the call and the ready queues of a worker's open watch.
+    pub(in crate::job) fn close_watch(
+        &mut self,
+        id: WorkerId,
+        now: Timestamp,
+    ) -> Option<(WaiterId, Vec<usize>)> {
+        if !self.jobs.limits.is_empty() {
+            let entries = self.jobs.roster.get(id)?.entries.clone();
+            entries.iter().for_each(|entry| self.renew_claims(entry.queue));
+        }
+        self.jobs.roster.close(id, now)
+    }
+
     fn end_watch(&mut self, id: WorkerId, now: Timestamp) {
         let cancelled: Vec<_> = self.unseen_cancellations(id).cloned().collect();
-        if let Some((call, ready)) = self.jobs.roster.close(id, now) {
+        if let Some((call, ready)) = self.close_watch(id, now) {
             let outcome = if cancelled.is_empty() {
                 WorkerOutcome::Ready(ready)
             } else {
@@ -122,6 +135,7 @@ impl Core {
                     reserved += jobs;
                 }
             }
+            self.renew_claims(number);
             self.jobs.roster.wake_waiting(waiting);
             self.tasks.unpin(Task::Wake(number));
         }
@@ -168,7 +182,7 @@ impl Core {
             return Ok(false);
         }
         let trial = Fetch { max_jobs: reserved + 1, outputs: false, ..fetch.clone() };
-        let (jobs, why) = self.rehearse(stamp, |transaction| transaction.fetch(queue, &trial))?;
+        let (jobs, why) = self.rehearse_fetch(queue, &trial, stamp)?;
         if reserved == 0 {
             self.note_held_back(queue.queue, fetch, &jobs, why);
         }

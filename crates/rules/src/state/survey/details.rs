@@ -8,7 +8,7 @@ use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use super::{QueueReading, reading};
 use crate::id::QueueNumber;
 use crate::job::limits::WARNING_SIZE_DEFAULT;
-use crate::job::{JobKey, JobQueueRow, JobValue};
+use crate::job::{BreakerState, JobKey, JobQueueRow, JobValue};
 use crate::queue::CountersRow;
 use crate::queue::state::QueueState;
 use crate::state::Core;
@@ -40,6 +40,8 @@ pub struct Details {
     pub total: usize,
     /// Deliveries withheld because of a damaged payload since the environment was opened.
     pub damaged: u64,
+    /// Whether there are named limits. Their use takes a command, which can read the store.
+    pub has_limits: bool,
     /// The topic and ID of the last group read.
     last_group: Option<(Box<str>, Box<str>)>,
     last_schedule: Option<Box<str>>,
@@ -57,6 +59,12 @@ pub struct JobQueueReading {
     pub blocked: Option<u64>,
     /// The number of queued jobs above which the queue warns.
     pub warning_size: u64,
+    /// The end of its hold or its named limit's, whichever is later. It may have passed.
+    pub held_until: Option<Timestamp>,
+    /// The number of holds of groups, its own and those of its limit.
+    pub held_groups: u64,
+    /// The states of its circuit breakers that are not closed, if it has that setting.
+    pub breakers: Option<Vec<BreakerState>>,
 }
 
 /// The progress of a schedule.
@@ -112,6 +120,7 @@ impl Core {
             let groups: usize = logs.map(|log| log.family.groups.len()).sum();
             details.total = groups + self.jobs.queues.len() + self.jobs.schedules.len();
             details.damaged = self.jobs.quarantined;
+            details.has_limits = self.live_limits().next().is_some();
         }
         let budget = &mut Budget(STEP_COST);
         self.read_job_queues(details, most, budget)
@@ -148,9 +157,15 @@ impl Core {
     fn job_queue_reading(&self, queue: &QueueState, row: &JobQueueRow) -> JobQueueReading {
         let cached = self.jobs.entries.get(&JobKey::new(row.queue, "blocked", ""));
         let blocked = cached.map(|value| if let Some(JobValue::Count(count)) = value { *count } else { 0 });
+        let now = self.environment.stamp;
         JobQueueReading {
             name: queue.row.name.clone(),
             counters: queue.counters,
+            held_until: row.hold_after(now).max(self.limit_hold(row, now)),
+            held_groups: row.held_groups + self.limit_of(row).map_or(0, |limit| limit.held_groups),
+            breakers: row
+                .circuit_breaker
+                .map(|_| row.breakers.views(now).iter().map(|view| view.state).collect()),
             blocked: blocked.or((queue.counters.delayed == 0).then_some(0)),
             warning_size: if row.warning_size > 0 { row.warning_size } else { WARNING_SIZE_DEFAULT },
         }

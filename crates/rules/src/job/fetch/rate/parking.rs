@@ -3,6 +3,8 @@
 //! A parked lane has no head. A fetch checks the limit anyway, so it is always safe to unpark a lane, and a group's lanes
 //! are unparked whenever one of its starts leaves the window.
 
+pub(in crate::job) mod aside;
+
 use std::ops::Bound::Included;
 
 use crate::apply::Step;

@@ -196,7 +196,9 @@ impl Transaction<'_> {
         let first = if planted!(ChildCreatedTwice) { new.offset } else { call.started };
         let children = (new.offset..).zip(&new.jobs).filter(|(index, _)| *index >= first);
         for (_, (queue, job)) in children.clone().filter(|(index, _)| *index >= call.stored) {
-            self.core.check_new_job(self.core.job_queue(queue)?, job)?;
+            let queue = self.core.job_queue(queue)?;
+            self.core.check_new_job(queue, job)?;
+            self.core.check_job_cost(queue, job)?;
         }
         let start = |transaction: &mut Self, (index, (queue, job)): (u32, &(Box<str>, NewJob))| {
             let caller = Caller {

@@ -1,0 +1,69 @@
+//! Reports the outcomes of attempts and steps to the breakers, and decides which failures are refunded.
+
+use super::Failure;
+use super::row::PROBE_INTERVAL_MIN;
+use crate::evidence::error_summary;
+use crate::job::due::HEARTBEAT_MISSED;
+use crate::job::transaction::{Job, Tally, Transaction};
+use crate::job::{JobState, Span};
+use crate::planted;
+
+impl Job {
+    pub(super) fn breaker_group(&self) -> Option<&str> {
+        self.row.group.as_ref().map(|group| &*group.id)
+    }
+
+    /// Returns whether it was sent without retries, so that only an operator may repeat it.
+    pub(super) fn runs_once(&self) -> bool {
+        self.row.settings.retry_limit <= self.row.retries_added
+    }
+}
+
+impl Transaction<'_> {
+    /// Counts a failed attempt, and returns whether it is refunded. The caller saves the job.
+    pub(in crate::job) fn count_failed_attempt(&mut self, job: &mut Job, output: Option<&str>) -> bool {
+        let is_by_operator =
+            job.state() != JobState::Active || job.row.aborted_lease == Some(job.delivery.lease_generation);
+        if is_by_operator {
+            return false;
+        }
+        if output != Some(HEARTBEAT_MISSED) {
+            self.count_failure(job, output);
+        }
+        self.is_breaker_open(job)
+            && (!job.runs_once() || planted!(BreakerRerunsSingleAttempt))
+            && !planted!(OpenBreakerUsesRetry)
+    }
+
+    /// The same for a try of a step. If it is refunded, returns the shortest delay of the next try: without one, the
+    /// worker would not suspend the job.
+    pub(in crate::job) fn count_failed_try(&mut self, job: &mut Job, output: Option<&str>) -> Option<Span> {
+        self.count_failure(job, output);
+        (self.is_breaker_open(job) && !planted!(OpenBreakerUsesStepTry)).then_some(PROBE_INTERVAL_MIN)
+    }
+
+    /// Counts a completion, or the success of a step that had failed.
+    pub(in crate::job) fn count_success(&mut self, job: &Job) {
+        let (group, now) = (job.breaker_group(), self.now);
+        if job.state() == JobState::Active && self.breakers(&job.queue).awaits_success(group) {
+            self.edit_breakers(&job.queue).count_success(group, job.delivery.leased_at, now);
+        }
+    }
+
+    fn count_failure(&mut self, job: &mut Job, output: Option<&str>) {
+        let (output, now) = (output.unwrap_or_default(), self.now);
+        let failure = Failure::of(job, output);
+        let Some(settings) = job.queue.circuit_breaker else {
+            return self.tally(job.queue.queue, Tally::Unguarded(Box::new(failure)));
+        };
+        // PostgreSQL cannot parse JSON that contains a NUL.
+        let error = error_summary(output).replace('\0', " ");
+        let breakers = self.edit_breakers(&job.queue);
+        breakers.count_failure(&failure, &error, settings, now);
+        job.edit().failed_round.get_or_insert(breakers.round);
+    }
+
+    fn is_breaker_open(&self, job: &Job) -> bool {
+        self.breakers(&job.queue).open_for(job.breaker_group(), self.now).is_some()
+    }
+}

@@ -1,0 +1,239 @@
+//! Named limits: sliding windows that several queues share, to which each start adds its job's cost.
+//!
+//! Invariant: a job starts only if its cost fits in its window, which the commit of its lease updates.
+
+mod costs;
+mod explain;
+mod gate;
+mod manage;
+pub(crate) mod turns;
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+pub(in crate::job) use self::costs::{check_cost, unknown_limit};
+use super::NO_GROUP;
+use super::window::Window;
+use crate::apply::{Step, Stop};
+use crate::id::QueueNumber;
+use crate::job::model::row::is_default;
+use crate::job::transaction::{Job, Tally, Transaction};
+use crate::job::{JobKey, JobQueueRow, Span};
+use crate::planted;
+use crate::record::RecordKey;
+use crate::stamp::Stamp;
+use crate::state::{Core, Task};
+use crate::time::Timestamp;
+
+/// The settings of a named limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LimitSettings {
+    /// The most that the jobs which start in any window may cost. Range: 1 to 10^12.
+    pub max: u64,
+    /// The length of the window. Range: 1 s to 31 days.
+    pub per: Span,
+    /// Whether each group has its own window. Jobs without a group then share one.
+    pub per_group: bool,
+    /// Whether it counts the runs that continue an attempt.
+    pub count_resumes: bool,
+}
+
+/// Identifies a stored limit in tasks and claims.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub(crate) struct LimitNumber(u64);
+
+/// A named limit. Its JSON is part of the storage format, and SQL reads it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LimitRow {
+    /// The name.
+    pub name: Box<str>,
+    /// The settings in effect.
+    pub settings: LimitSettings,
+    pub(crate) number: LimitNumber,
+    /// The settings that were last declared. If they are not in effect, an operator has overridden them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub declared: Option<LimitSettings>,
+    /// The end of its last hold, before which none of its queues starts a job.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub held_until: Option<Timestamp>,
+    /// The number of groups that it holds.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub held_groups: u64,
+    /// Whether it was deleted, and its entries have yet to follow.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_deleted: bool,
+}
+
+/// A named limit and its status.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct LimitView {
+    /// The limit.
+    pub row: Arc<LimitRow>,
+    /// The queues that use it, sorted by name.
+    pub queues: Vec<Box<str>>,
+    /// The cost in its window, or in the fullest that was read.
+    pub used: u64,
+    /// The 10 fullest windows among those of up to 1,000 groups.
+    pub groups: Vec<(Box<str>, u64)>,
+    /// The end of its hold, while it is held.
+    pub held_until: Option<Timestamp>,
+    /// The first 100 groups that it holds, each with the end of its hold.
+    pub held_groups: Vec<(Box<str>, Timestamp)>,
+}
+
+impl LimitRow {
+    pub(super) fn key(&self, rest: &str) -> JobKey {
+        JobKey::new(QueueNumber::NONE, "limit", format_args!("{}/{rest}", self.name))
+    }
+
+    fn window(&self) -> Window {
+        let per = (!self.is_deleted).then_some(self.settings.per);
+        Window { starts: self.key("starts/"), totals: self.key("rate/"), per }
+    }
+
+    /// Returns the key of the sum of its groups' totals, which still counts if it stops being per group.
+    fn grouped(&self) -> JobKey {
+        self.key("grouped")
+    }
+
+    /// Returns the group in whose window a job counts.
+    fn group_of<'j>(&self, job: &'j Job) -> &'j str {
+        if self.settings.per_group { job.group_or_none() } else { NO_GROUP }
+    }
+
+    /// Returns the cost of a queued job's next start.
+    fn cost_of(&self, job: &Job) -> u64 {
+        if job.row.resumption.is_some() && !self.settings.count_resumes {
+            return 0;
+        }
+        let mut current = job.clone();
+        current.catch_up();
+        current.row.settings.cost.unwrap_or(1)
+    }
+
+    fn hold_after(&self, now: Timestamp) -> Option<Timestamp> {
+        self.held_until.filter(|until| *until > now && !planted!(LimitHoldIgnored))
+    }
+}
+
+impl Core {
+    pub(in crate::job) fn limit(&self, name: &str) -> Option<&Arc<LimitRow>> {
+        self.jobs.limits.get(name).filter(|limit| !limit.is_deleted)
+    }
+
+    pub(crate) fn limit_of(&self, queue: &JobQueueRow) -> Option<&Arc<LimitRow>> {
+        self.limit(queue.limit.as_ref()?)
+    }
+
+    /// Returns the end of the hold of a queue's limit, while it is held.
+    pub(crate) fn limit_hold(&self, queue: &JobQueueRow, now: Timestamp) -> Option<Timestamp> {
+        self.limit_of(queue)?.hold_after(now)
+    }
+
+    /// Returns whether work that is already due on a queue's limit may still let its jobs start.
+    pub(in crate::job) fn has_limit_work(&self, queue: QueueNumber) -> bool {
+        let limit = self.jobs.queues.get(&queue).and_then(|row| self.limit_of(row));
+        limit.is_some_and(|limit| {
+            self.tasks.has(Task::Limit(limit.number)) || self.jobs.turns.will_recheck(queue)
+        })
+    }
+
+    fn queues_of(&self, limit: &str) -> Vec<Arc<JobQueueRow>> {
+        self.jobs.queues.values().filter(|queue| queue.limit.as_deref() == Some(limit)).cloned().collect()
+    }
+
+    /// Runs one step of [`Task::Limit`], and sets its timer once nothing more is due.
+    pub(crate) fn slide_limit(&mut self, number: LimitNumber, stamp: &Stamp) -> Step<()> {
+        let Some(limit) = self.jobs.limits.values().find(|own| own.number == number).cloned() else {
+            return Ok(());
+        };
+        let queues = self.queues_of(&limit.name);
+        let most = self.step_jobs().div_ceil(if limit.settings.per_group { queues.len().max(1) } else { 1 });
+        let due_by = if limit.is_deleted { Timestamp::NEVER } else { stamp.now };
+        let (freed, ended, next_expiry) = self.maintain(stamp, |transaction| {
+            let freed = transaction.free_room(&limit, &queues, most)?;
+            let ended = transaction.end_holds(limit.holds(), &queues, due_by)?;
+            Ok((freed, ended, transaction.next_expiry(&limit.window())?))
+        })?;
+        freed.iter().for_each(|group| self.begin_round(number, group));
+        let held_until = limit.held_until.filter(|until| *until > due_by);
+        if ended.holds > 0 || held_until != limit.held_until {
+            let held_groups = limit.held_groups.saturating_sub(ended.holds);
+            self.store_limit(Arc::new(LimitRow { held_until, held_groups, ..LimitRow::clone(&limit) }));
+        }
+        if freed.len() >= most || ended.next_at.is_some_and(|at| at <= due_by) {
+            return Err(Stop::Yield);
+        }
+        if limit.is_deleted {
+            self.jobs.limits.remove(&limit.name);
+            self.batch.records.insert(RecordKey::Limit(limit.name.clone()));
+        }
+        for queue in queues {
+            // Its response has waited for this task.
+            if self.jobs.fetches_on(queue.queue).any(|(_, deadline)| deadline <= stamp.now) {
+                self.recheck_fetches(queue.queue);
+            }
+        }
+        for at in [next_expiry, ended.next_at, held_until].into_iter().flatten() {
+            self.tasks.add_at(Task::Limit(number), at);
+        }
+        Ok(())
+    }
+}
+
+impl Transaction<'_> {
+    pub(super) fn limit_of(&self, queue: &JobQueueRow) -> Option<Arc<LimitRow>> {
+        let stored = self.core.limit_of(queue)?;
+        Some(Arc::clone(
+            self.writes.limit.as_ref().filter(|own| own.number == stored.number).unwrap_or(stored),
+        ))
+    }
+
+    fn used(&mut self, limit: &LimitRow, group: &str) -> Step<u64> {
+        let grouped = if limit.settings.per_group { Ok(0) } else { self.count(&limit.grouped()) };
+        Ok(self.count(&limit.key("rate/").with(group))?.saturating_add(grouped?))
+    }
+
+    fn limit_room(&mut self, limit: &LimitRow, group: &str) -> Step<u64> {
+        Ok(limit.settings.max.saturating_sub(self.used(limit, group)?))
+    }
+
+    /// Adds the cost of a job, given as it was before its lease, to its limit.
+    pub(super) fn count_cost(&mut self, job: &Job) -> Step<()> {
+        let Some(limit) = self.limit_of(&job.queue) else { return Ok(()) };
+        let (group, cost) = (limit.group_of(job), limit.cost_of(job));
+        if cost == 0 {
+            return Ok(());
+        }
+        let cost = if planted!(CostCountedAsOne) { 1 } else { cost };
+        if group != NO_GROUP {
+            self.add_count(limit.grouped(), cost)?;
+        }
+        let until = self.add_start(&limit.window(), group, cost)?;
+        self.tally(job.queue.queue, Tally::LimitUsedUntil(limit.number, until));
+        self.use_turn(&limit, job, cost)
+    }
+
+    /// Subtracts up to `most` entries of starts. Returns for each the group whose window has gained room.
+    fn free_room(
+        &mut self,
+        limit: &LimitRow,
+        queues: &[Arc<JobQueueRow>],
+        most: usize,
+    ) -> Step<Vec<Box<str>>> {
+        let expired = self.expire_starts(&limit.window(), most, planted!(LimitWindowForgotten))?;
+        let grouped =
+            expired.iter().filter(|starts| &*starts.group != NO_GROUP).map(|starts| starts.count).sum();
+        if grouped > 0 {
+            self.subtract_count(limit.grouped(), grouped)?;
+        }
+        if !limit.settings.per_group {
+            return Ok(vec![NO_GROUP.into(); expired.len()]);
+        }
+        let groups: Vec<_> = expired.into_iter().map(|starts| starts.group).collect();
+        self.each(queues, |transaction, queue| transaction.bring_back_limited(queue, &groups))?;
+        Ok(groups)
+    }
+}
