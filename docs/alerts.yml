@@ -96,6 +96,15 @@ groups:
           summary: "{{ $labels.trigger }}: most pushes fail or are repeated deliveries"
           description: Run "millpond trigger pushes TRIGGER". Stop an old deployment with "millpond deployment remove DEPLOYMENT".
 
+      - alert: MillpondBreakerOpen
+        expr: millpond_job_queue_breakers{state="open"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.queue }}: a circuit breaker is open"
+          description: Run "millpond why QUEUE" for the error. Failures use retries again after the breaker's max_open.
+
       - alert: MillpondScheduleLate
         expr: time() - millpond_schedule_next_time_seconds > 120
         for: 2m

@@ -1,10 +1,19 @@
 //! The request bodies of the alert API.
 
-use crate::shape::Shape::{self, Integer, List, Object, Text};
+use crate::shape::Shape::{self, Boolean, Duration, Integer, List, Object, Text};
 use crate::shape::{clearable, optional};
 
 /// The names of the kinds of alert.
-pub const KINDS: &[&str] = &["backlog", "queue_failed", "queue_ops_cap", "retry_depth", "test"];
+pub const KINDS: &[&str] = &[
+    "backlog",
+    "breaker_open",
+    "jobs_failed",
+    "queue_failed",
+    "queue_ops_cap",
+    "retry_depth",
+    "test",
+    "worker_missing",
+];
 
 const RULE: Shape = Object(&[&[
     optional("queue", Text(1, 1_024), "A queue, or a group as `topics/{topic}/groups/{group}`."),
@@ -18,6 +27,17 @@ const RULE: Shape = Object(&[&[
         "retry_depth",
         Integer(2, u32::MAX),
         "Alerts when a message has been delivered this many times.",
+    ),
+    optional("breaker", Boolean, "Alerts when a job queue's circuit breaker is open."),
+    optional(
+        "failed_jobs",
+        Integer(1, u32::MAX),
+        "Alerts when this many jobs of a queue fail for good in a UTC day.",
+    ),
+    optional(
+        "no_worker",
+        Duration(10, 86_400),
+        "Alerts when a job queue has had work and no worker for this long.",
     ),
 ]]);
 

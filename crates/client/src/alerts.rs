@@ -1,6 +1,6 @@
 //! Alerts, which the server sends by email and by signed webhook. They are off until a recipient is set.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use hyper::Method;
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,12 @@ words! {
         RetryDepth "retry_depth",
         /// A test was requested.
         Test "test",
+        /// A job queue's circuit breaker is open.
+        BreakerOpen "breaker_open",
+        /// A queue's failed jobs of the day reached a rule's threshold.
+        JobsFailed "jobs_failed",
+        /// A job queue has had work and no worker for a rule's duration.
+        WorkerMissing "worker_missing",
     }
 }
 
@@ -66,6 +72,15 @@ pub struct AlertRule {
     /// Raises an alert when a message is delivered for the Nth time. Minimum: 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_depth: Option<u32>,
+    /// Raises an alert when a job queue's circuit breaker is open.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub breaker: bool,
+    /// Raises an alert when this many jobs of a queue fail for good in a UTC day. Minimum: 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_jobs: Option<u32>,
+    /// Raises an alert when a job queue has had work and no worker for this long: 10 s to 1 day.
+    #[serde(default, with = "wire::duration", skip_serializing_if = "Option::is_none")]
+    pub no_worker: Option<Duration>,
 }
 
 /// An environment's alert recipients and rules.
@@ -77,7 +92,7 @@ pub struct AlertSettings {
     /// The URL that receives alerts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub webhook_url: Option<String>,
-    /// The thresholds for backlog and retry depth.
+    /// The conditions that raise alerts.
     pub rules: Vec<AlertRule>,
 }
 

@@ -102,7 +102,12 @@ fn message() -> Value {
 }
 
 fn alert_settings() -> Value {
-    let rule = [each(&["queue", "trigger"], string), each(&["backlog", "retry_depth"], number)].concat();
+    let rule = [
+        each(&["queue", "trigger", "no_worker"], string),
+        each(&["backlog", "retry_depth", "failed_jobs"], number),
+        each(&["breaker"], boolean),
+    ]
+    .concat();
     answer_with(
         vec![("emails", array(string())), ("rules", array(answer_with(Vec::new(), rule)))],
         each(&["webhook_url"], string),

@@ -30,7 +30,7 @@ pub(crate) enum AlertCommand {
     Test(Test),
     /// Remove the rule for a queue, a trigger or all of them
     Unwatch(settings::Unwatch),
-    /// Set the backlog size and retry depth that raise an alert
+    /// Set or replace the rule for a queue, a trigger or all of them
     Watch(settings::Watch),
 }
 

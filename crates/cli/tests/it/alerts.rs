@@ -19,6 +19,13 @@ fn a_rule_replaces_only_the_one_for_its_target() {
     assert!(server.run(&["alert", "unwatch", "--trigger", "mail"]).failed(1).contains("it does not exist"));
     assert_eq!(server.json_one("alert-unwatch", &[])["rules"], json!([{"queue": "mail", "retry_depth": 3}]));
     assert!(server.run(&["alert", "show"]).done().ends_with("queue mail: retry depth 3\n"));
+
+    assert_eq!(
+        server.json_one("alert-watch", &["--breaker", "--failed-jobs", "10", "--no-worker", "5m"])["rules"]
+            [1],
+        json!({"breaker": true, "failed_jobs": 10, "no_worker": "300s"})
+    );
+    assert!(server.run(&["alert", "show"]).done().contains("open breaker, failed jobs 10, no worker for 5"));
 }
 
 #[test]

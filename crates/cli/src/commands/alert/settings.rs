@@ -1,5 +1,7 @@
 //! `millpond alert show`, `set`, `watch` and `unwatch`: the recipients and rules of alerts.
 
+use std::time::Duration;
+
 use clap::{ArgGroup, Args};
 use millpond_client::alerts::{AlertRule, AlertSettings, AlertSettingsUpdate};
 use millpond_client::{Client, Error};
@@ -8,7 +10,8 @@ use super::SET_RECIPIENT;
 use crate::commands::Common;
 use crate::commands::app::listed;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::fields;
+use crate::output::{duration, fields};
+use crate::value;
 
 pub(super) async fn show(common: &Common) -> Outcome {
     let settings = common.client()?.alerts().settings().await;
@@ -28,9 +31,14 @@ fn report(common: &Common, settings: &AlertSettings) -> Outcome {
 }
 
 fn describe(rule: &AlertRule) -> String {
-    let backlog = rule.backlog.map(|count| format!("backlog {count}"));
-    let retry_depth = rule.retry_depth.map(|count| format!("retry depth {count}"));
-    format!("{}: {}", subject(rule), listed(backlog.into_iter().chain(retry_depth)))
+    let conditions = [
+        rule.backlog.map(|count| format!("backlog {count}")),
+        rule.retry_depth.map(|count| format!("retry depth {count}")),
+        rule.breaker.then(|| "open breaker".to_owned()),
+        rule.failed_jobs.map(|count| format!("failed jobs {count}")),
+        rule.no_worker.map(|length| format!("no worker for {}", duration(length))),
+    ];
+    format!("{}: {}", subject(rule), listed(conditions.into_iter().flatten()))
 }
 
 fn subject(rule: &AlertRule) -> String {
@@ -125,6 +133,20 @@ pub(crate) struct Watch {
     #[arg(long, value_name = "COUNT", group = "threshold", value_parser = clap::value_parser!(u32).range(2..))]
     retry_depth: Option<u32>,
 
+    /// Alert when a job queue's circuit breaker is open
+    #[arg(long, group = "threshold", conflicts_with = "trigger")]
+    breaker: bool,
+
+    /// Alert when this many jobs of a queue fail for good in a UTC day
+    #[arg(long, value_name = "COUNT", group = "threshold", conflicts_with = "trigger",
+        value_parser = clap::value_parser!(u32).range(1..))]
+    failed_jobs: Option<u32>,
+
+    /// Alert when a job queue has had work and no worker for this long, 10s to 1d
+    #[arg(long, value_name = "DURATION", group = "threshold", conflicts_with = "trigger",
+        value_parser = value::duration)]
+    no_worker: Option<Duration>,
+
     #[command(flatten)]
     common: Common,
 }
@@ -134,6 +156,9 @@ impl Watch {
         let (client, mut rule) = (self.common.client()?, self.target.rule());
         rule.backlog = self.backlog;
         rule.retry_depth = self.retry_depth;
+        rule.breaker = self.breaker;
+        rule.failed_jobs = self.failed_jobs;
+        rule.no_worker = self.no_worker;
         let what = format!("watch {}", subject(&rule));
         let failed = |error| Failure::call(&what, &error);
         let (_, mut rules) = self.target.partition(&client).await.map_err(failed)?;
