@@ -8,6 +8,7 @@ import { test } from 'node:test'
 
 import { ACTIONS, ADMIN_KEY, click, counts, declare, environment, failingQueue, jobIn, open, send, shows, signIn, startServer } from './harness.mjs'
 import { BULK } from './bulk-cases.mjs'
+import { LIMITS } from './limit-cases.mjs'
 import { STEPS } from './step-cases.mjs'
 
 const server = await startServer(ADMIN_KEY)
@@ -247,14 +248,14 @@ const JOBS = {
   async 'edit-job'(c) {
     await c.jobQueue('q')
     await c.press(`queues/q/jobs/${await jobIn(c, 'q', 'ready', { data: 'old' })}`, 'Edit…')
-    await c.submit({ ...PAYLOAD, priority: [4], retry_limit: [7], delay: ['5h'] }, async () => {
+    await c.submit({ ...PAYLOAD, cost: [12], priority: [4], retry_limit: [7], delay: ['5h'] }, async () => {
       const [job] = await c.jobs()
       return { ...job, delay: `${Math.floor(seconds(job.create_time, job.start_at) / 3600)}h` }
     })
   },
   async 'copy-job'(c) {
     await c.jobQueue('q')
-    const job = { data: { to: 'ada' }, priority: 4, singleton_key: 'a "b"', group: { id: 'acme', tier: 'gold' } }
+    const job = { data: { to: 'ada' }, cost: 12, priority: 4, singleton_key: 'a "b"', group: { id: 'acme', tier: 'gold' } }
     const id = await jobIn(c, 'q', 'completed', job)
     await c.press(`queues/q/jobs/${id}`, 'Run again…')
     await c.submit()
@@ -480,6 +481,7 @@ const KEYS = {
       display_name: ['Web'],
       role: [{ option: 'sender' }, 'sender'],
       queues: ['mail, ocr-*', ['mail', 'ocr-*']],
+      limits: ['model', ['model']],
       allow: [['signal']],
       no_payloads: [true],
       parent: ['acme/shop', 'orgs/acme/projects/shop'],
@@ -490,7 +492,7 @@ const KEYS = {
       const key = await keyNamed('Web')
       return { ...key, ttl: Math.round(seconds(key.create_time, key.expire_time) / 86_400) * 86_400 }
     })
-    await c.press('keys', 'Revoke…', 'tr:has-text("sender + signal on mail, ocr-*, without payloads")')
+    await c.press('keys', 'Revoke…', 'tr:has-text("sender + signal on mail, ocr-*, with limits model, without payloads")')
   },
   async 'revoke-key'(c) {
     await server.api('keys', { scopes: ['events:read'], display_name: 'Retired' })
@@ -500,7 +502,7 @@ const KEYS = {
   }
 }
 
-const CASES = { ...MESSAGES, ...JOBS, ...BULK, ...STEPS, ...QUEUES, ...TOPICS, ...SCHEDULES, ...KEYS }
+const CASES = { ...MESSAGES, ...JOBS, ...BULK, ...STEPS, ...LIMITS, ...QUEUES, ...TOPICS, ...SCHEDULES, ...KEYS }
 
 test('every action has a case', () => {
   assert.deepEqual(Object.keys(CASES).sort(), ACTIONS.toSorted())

@@ -229,7 +229,7 @@ const VARIANTS = [
   ['/ui/topics/orders/groups/mailer/settings', 'at_limit'],
   ['/ui/queues/missing', 'queue_not_found'],
   ['/?env=acme/shop/missing', 'environment_not_found'],
-  ...['jobs', 'flows', 'batches', 'workers', 'failures', 'topics', 'subscriptions', 'deployments', 'schedules', 'pools'].map(page => [`/ui/${page}?env=acme/shop/empty`, 'No '])
+  ...['jobs', 'flows', 'batches', 'limits', 'workers', 'failures', 'topics', 'subscriptions', 'deployments', 'schedules', 'pools'].map(page => [`/ui/${page}?env=acme/shop/empty`, 'No '])
 ]
 
 async function checkText(page, text) {

@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import {
   ADMIN_KEY, click, failingQueue, finishJobs, jobIn, jobWithSteps, open, send, sendBatch, shows, signIn, startJob, startServer
 } from './harness.mjs'
+import { outage } from './limit-cases.mjs'
 
 const SECRET = 'confidential'
 const server = await startServer(ADMIN_KEY)
@@ -78,4 +79,23 @@ test('an operator of some queues is offered only the links and actions that work
   await click(page, 'Sign out')
   await signIn(page, (await api('keys', { role: 'sender' })).secret)
   await shows(page, 'needs viewer or operator')
+})
+
+test('holds and breakers have buttons only for the keys that can clear them', async t => {
+  const [id] = await outage(server, 'summaries', SECRET)
+  await api('jobQueues/summaries:hold', { delay: '1h', limit: true })
+  const operator = { role: 'operator', queues: ['summaries'] }
+  for (const [grant, buttons, seesLimit] of [
+    [{ role: 'viewer', no_payloads: true }, [], true],
+    [operator, ['Close breaker'], false],
+    [{ ...operator, limits: ['mod*'] }, ['Close breaker', 'Clear hold'], true]
+  ]) {
+    const page = await open(t, server)
+    await signIn(page, (await api('keys', grant)).secret, '/ui/queues/summaries')
+    const text = await page.locator('main').innerText()
+    assert.deepEqual(await page.locator('main .card button').allTextContents(), buttons)
+    const shown = ['Limit model', '3,000 of 9,000', SECRET].map(part => text.includes(part))
+    assert.deepEqual(shown, [true, seesLimit, !grant.no_payloads])
+    assert.match(await (await page.request.get(`/ui/queues/summaries/jobs/${id}`)).text(), /Cost<.dt><dd>1,500/)
+  }
 })

@@ -7,6 +7,7 @@ mod derive;
 mod edits;
 mod field;
 mod keys;
+mod limits;
 mod messages;
 mod outcome;
 mod resources;
@@ -111,9 +112,17 @@ enum Affects {
 }
 
 fn all() -> impl Iterator<Item = &'static Action> {
-    [messages::ACTIONS, resources::ACTIONS, keys::ACTIONS, edits::ACTIONS, selection::ACTIONS, bulk::ACTIONS]
-        .into_iter()
-        .flatten()
+    [
+        messages::ACTIONS,
+        resources::ACTIONS,
+        keys::ACTIONS,
+        limits::ACTIONS,
+        edits::ACTIONS,
+        selection::ACTIONS,
+        bulk::ACTIONS,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 fn find(name: &str) -> Result<&'static Action> {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::json::items;
+use crate::json::{items, text};
 
 /// The sections that a key with queue patterns lacks, with an operation that each needs.
 const SECTIONS: [(&str, &str); 4] = [
@@ -33,8 +33,15 @@ pub(crate) fn can_open(page: &str, closed_sections: &[String], patterns: &[Strin
         return !closed_sections.iter().any(|closed| closed == section);
     }
     let queue = rest.split_once('/').map_or(rest, |(queue, _)| queue);
-    let covers = |pattern: &String| {
-        pattern.strip_suffix('*').map_or(pattern == queue, |prefix| queue.starts_with(prefix))
-    };
-    patterns.is_empty() || patterns.iter().any(covers)
+    patterns.is_empty() || patterns.iter().any(|pattern| covers(pattern, queue))
+}
+
+/// Returns whether the key may use a named limit. One with queue patterns must have a pattern for it too.
+pub(crate) fn reaches_limit(credential: &Value, limit: &str) -> bool {
+    items(&credential["queues"]).is_empty()
+        || items(&credential["limits"]).iter().any(|pattern| covers(text(pattern), limit))
+}
+
+fn covers(pattern: &str, name: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix))
 }

@@ -48,6 +48,7 @@ pub(crate) async fn route(visit: &Visit, segments: &[&str]) -> Result<Response> 
         ["flows", flow] => ("flow", flow::load(visit, flow).await?),
         ["search"] => return search::serve(visit).await,
         ["workers"] => ("workers", workers(visit).await?),
+        ["limits"] => ("limits", api.get("limits").await?),
         ["topics"] => ("topics", api.get(&paged(visit, "topics")).await?),
         ["subscriptions"] => ("subscriptions", api.get(&paged(visit, "subscriptions")).await?),
         ["schedules"] => ("schedules", schedules(visit).await?),

@@ -34,9 +34,9 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
     for (name, source) in templates![
         "action" "activity" "batch" "batches" "call" "declaration_ui" "deployments" "environments" "error"
         "failure_groups" "failures" "failures_all" "flow" "flows" "job" "job_list" "job_ui" "jobs" "key_created"
-        "keys" "layout" "message" "messages" "overview" "pools" "progress_ui" "queue_groups" "queue_jobs"
-        "resource" "schedules" "search" "servers" "settings" "sign_in" "subscriptions" "topic" "topics"
-        "timeline" "trigger" "ui" "workers"
+        "keys" "layout" "limit_ui" "limits" "message" "messages" "overview" "pools" "progress_ui" "queue_groups"
+        "queue_jobs" "resource" "schedules" "search" "servers" "settings" "sign_in" "subscriptions" "topic"
+        "topics" "timeline" "trigger" "ui" "workers"
     ] {
         templates.add_template(name, source).expect("a test parses every template");
     }
@@ -116,6 +116,10 @@ mod tests {
             ("job", "line.", "LogLine"),
             ("job_list", "found.", "JobList"),
             ("job_ui", "job.", "Job"),
+            ("limit_ui", "breaker.", "Breaker"),
+            ("limit_ui", "limit.", "Limit"),
+            ("limit_ui", "status.", "JobQueueStatus"),
+            ("limits", "limit.", "Limit"),
             ("progress_ui", "counts.", "MemberCounts"),
             ("progress_ui", "job.", "FinalJob"),
             ("queue_groups", "group.", "JobGroupStatus"),

@@ -21,14 +21,15 @@ pub(super) async fn derive(visit: &Visit, action: &Action, values: &mut Paramete
     Ok(())
 }
 
-/// Returns the JSON of a new job with the payload, priority, key and group of a stored one.
+/// Returns the JSON of a new job with the payload, priority, cost, key and group of a stored one.
 async fn copied_job(visit: &Visit, values: &Parameters) -> Result<String> {
     let path =
         format!("jobQueues/{}/jobs/{}", id("queue", values.get("queue"))?, id("id", values.get("id"))?);
     let job: Job = visit.api.get_as(&path).await?;
     let (priority, key, group) = (job.priority, json!(job.singleton_key), json!(job.group));
+    let cost = job.settings.cost.map(|cost| format!(r#","cost":{cost}"#)).unwrap_or_default();
     Ok(format!(
-        r#"{{"data":{},"priority":{priority},"singleton_key":{key},"group":{group}}}"#,
+        r#"{{"data":{},"priority":{priority},"singleton_key":{key},"group":{group}{cost}}}"#,
         job.data.text()
     ))
 }

@@ -135,6 +135,8 @@ pub(super) const ACTIONS: &[Action] = &[
             CHANGES,
             PAYLOAD,
             Field::input("priority", "Priority", "Higher runs first.").of(Kind::Number).required(),
+            Field::input("cost", "Cost", "What a start uses of the queue's named limit. Empty counts as 1.")
+                .of(Kind::Number),
             RETRY_LIMIT,
             Field::input("delay", "Delay", "From now, such as 5m. Empty keeps its start time."),
         ],

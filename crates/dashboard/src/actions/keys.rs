@@ -24,7 +24,7 @@ pub(super) const ACTIONS: &[Action] = &[
                       operator also retries, cancels, redrives, signals and pauses.",
         scopes: ADMIN,
         request: "POST /v1/keys",
-        body: r#"{"display_name":$display_name,"role":$role,"queues":$queues,"allow":$allow,
+        body: r#"{"display_name":$display_name,"role":$role,"queues":$queues,"limits":$limits,"allow":$allow,
             "no_payloads":$no_payloads,"parent":$parent,"ttl":$ttl,"rate_limit":$rate_limit}"#,
         fields: &[
             DESCRIPTION,
@@ -32,6 +32,9 @@ pub(super) const ACTIONS: &[Action] = &[
                 .among(Kind::Select, &["viewer", "operator", "sender", "worker"])
                 .required(),
             Field::input("queues", "Queues", "Separated by commas, such as mail, ocr-*. Default: all.")
+                .of(Kind::List)
+                .never_null(),
+            Field::input("limits", "Limits", "With queues, the named limits that it may use. Default: none.")
                 .of(Kind::List)
                 .never_null(),
             Field::input("allow", "Also allow", "Only for a sender.")

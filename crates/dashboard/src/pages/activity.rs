@@ -1,4 +1,4 @@
-//! A queue's or group's main page: its `why`, charts, blocked keys and recent batches.
+//! A queue's or group's main page: its `why`, charts, limit, blocked keys and recent batches.
 //!
 //! The server stores a sample only for a minute in which the queue changed. Between samples, counts are therefore
 //! carried forward, throughput is zero, and percentiles have a gap.
@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 
 use crate::api::with_query;
 use crate::chart::{Chart, Series, Unit};
-use crate::credential::role_lacks;
+use crate::credential::{reaches_limit, role_lacks};
 use crate::error::{Error, Result};
 use crate::format::now;
 use crate::job::abandoned;
 use crate::json;
-use crate::resource::Summary;
+use crate::resource::{self, Summary};
 use crate::visit::Visit;
 use crate::zone::Zone;
 
@@ -61,6 +61,11 @@ pub(super) async fn load(visit: &Visit, summary: &Summary) -> Result<Value> {
         "ranges": RANGES.map(|(name, ..)| name),
         "charts": history.charts(&labels, summary),
     });
+    if let Some(limit) = summary.jobs.as_ref().and_then(|jobs| jobs.spec.limit.as_deref())
+        && reaches_limit(&visit.credential, limit)
+    {
+        data["limit"] = api.get(&format!("limits/{}", resource::id("limit", limit)?)).await?;
+    }
     if summary.count("active") > 0 {
         data["abandoned"] = json!(abandoned(api, id).await?);
     }
