@@ -146,6 +146,32 @@ def test_a_codec_in_the_settings_reaches_the_worker(run, server):
     run(script, url=server.url, codec=Source("__import__('mirror').Mirror()"))
 
 
+def test_a_limit_a_cost_and_a_refunded_last_attempt(run, server):
+    tasks = """
+        @task(queue_name="emails", takes_context=True)
+        @task_options(cost=len, default_cost=4, retry_limit=1, retry_delay=3600)
+        def mail(context, text):
+            raise ConnectionError("refused")
+    """
+    script = """
+        from millpond import MillpondError
+        from millpond._declarations import Declarations
+        from millpond._operation import run
+        for options in ({"limit": "smtp"}, {"cost": len}):
+            pytest.raises(MillpondError, task, task_options(**options)(add.func)).match("queue_options")
+        queue = backend.app.job_queue("emails")
+        mail.using(priority=1).enqueue("abc")
+        queue.send({"task": "shop.tasks.mail", "args": [""]})
+        run(Declarations(backend.app._client.connection, backend.app._registry.declared(["emails"])).apply(None))
+        queue.fail([job.id for job in queue.fetch(2)], delay=0)
+        drain()
+        assert open("signals").read().split()[3::2] == ["RUNNING", "FAILED", "RUNNING", "READY"]
+        assert [job.raw["cost"] for job in queue.find_jobs()] == [3, 4]
+    """
+    queues = {"emails": {"limit": "smtp", "circuit_breaker": {"failures": 2}}}
+    run(script, tasks=tasks, url=server.url, limits={"smtp": {"max": 99, "per": 60}}, queue_options=queues)
+
+
 def test_results_errors_and_signals(run):
     script = """
         tomorrow = datetime.datetime.now(datetime.UTC).replace(microsecond=0) + datetime.timedelta(days=1)

@@ -30,6 +30,15 @@ def tick() -> str:
 
 remote = app.queue_task("remote", input=list[str], result=int, retry_limit=0)
 
+model = app.limit("model", max=10, per=60)
+
+@app.queue_task(limit=model, cost=lambda text: len(text) / 4, default_cost=2, circuit_breaker={"max_open": 60})
+def ask(text: str) -> int:
+    return assert_type(ask.using(cost=model.get().used).enqueue(text).result(), int)
+
+app.task(queue="model", limit=model, cost=len, circuit_breaker=True)
+ask.using(cost=len)  # type: ignore[arg-type]
+
 shared: dict[str, Any] = {}
 urgent = app.task(queue="urgent")
 

@@ -37,12 +37,15 @@ from ._job_events import (
     StateEvent,
 )
 from ._job_queue import JobQueue
+from ._limit import Limit
 from ._middleware import OutgoingJob
 from ._options import Duration, JobOptions, JobQueueOptions, QueueOptions
 from ._queue_task import QueueTask
 from ._queues import ConsumerGroup, Queue, Topic
 from ._records import (
     Attempt,
+    Breaker,
+    HeldGroup,
     Job,
     JobBatchStatus,
     JobCaller,
@@ -53,6 +56,8 @@ from ._records import (
     JobState,
     JobStateFilter,
     JobStep,
+    LimitGroup,
+    LimitInfo,
     MemberCounts,
     Message,
     SkippedJob,
@@ -67,6 +72,7 @@ _old_pickles.install()
 
 __all__ = [
     "Attempt",
+    "Breaker",
     "CallError",
     "CallTimeoutError",
     "ChunkEvent",
@@ -79,6 +85,7 @@ __all__ = [
     "FailureEvent",
     "Flow",
     "GapEvent",
+    "HeldGroup",
     "Job",
     "JobBatch",
     "JobBatchStatus",
@@ -99,6 +106,9 @@ __all__ = [
     "JobStateFilter",
     "JobStep",
     "JobSuspended",
+    "Limit",
+    "LimitGroup",
+    "LimitInfo",
     "MemberCounts",
     "Message",
     "Millpond",

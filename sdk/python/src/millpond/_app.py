@@ -20,6 +20,7 @@ from ._flow import Flow
 from ._handle import JobHandle
 from ._http.connection import JOBS_PER_REQUEST, REQUEST_TIMEOUT, Connection
 from ._job_queue import JobQueue
+from ._limit import Limit, request_limits
 from ._listing import Listing, both_iterators
 from ._middleware import Layer, OutgoingJob, check_layer
 from ._operation import Operation, arun, both, run
@@ -29,21 +30,23 @@ from ._options import (
     GroupLimit,
     JobOptions,
     JobQueueOptions,
+    LimitOptions,
     ScheduleOptions,
+    check_cost,
     given,
     schedule_fields,
     to_wire,
 )
 from ._queue_task import ABSENT, Decorator, QueueTask, QueueTaskOptions, StubOptions, stub_function
 from ._queues import Queue, Topic
-from ._records import Job, JobBatchStatus, JobQueueInfo, Wire, read_batch, read_job_queue
+from ._records import Job, JobBatchStatus, JobQueueInfo, LimitInfo, Wire, read_batch, read_job_queue, read_limit
 from ._send import PreparedJob, Sender
 from ._sending.batch import Members
 from ._task import Task
 from ._tasks.decorators import FailureTask, QueueTaskDecorator, TaskDecorator
 from ._tasks.inline import run_inline
 from ._tasks.registry import Registry
-from ._tasks.rules import TaskOptions, take_rule_options
+from ._tasks.rules import SharedQueueTaskOptions, take_rule_options
 from ._wire.names import check_id, check_name
 
 P = ParamSpec("P")
@@ -119,7 +122,7 @@ class Millpond:
         name: str | None = None,
         queue: str = "default",
         on_failure: FailureTask | None = None,
-        **options: Unpack[TaskOptions],
+        **options: Unpack[SharedQueueTaskOptions],
     ) -> TaskDecorator[FailureTask]: ...
     def task(
         self,
@@ -129,7 +132,7 @@ class Millpond:
         name: str | None = None,
         queue: str = "default",
         on_failure: Task[..., Any, Any] | str | None = None,
-        **options: Unpack[TaskOptions],
+        **options: Unpack[SharedQueueTaskOptions],
     ) -> Any:
         """Registers a `def` or `async def` under `name`, by default `module.function`.
 
@@ -137,7 +140,7 @@ class Millpond:
         arguments when a job fails for good, is cancelled or expires.
         """
         rules = {"typed": self._typed} | take_rule_options(options)
-        fields = to_wire(options, TaskOptions) | self._registry.failure_fields(queue, on_failure)
+        fields = to_wire(options, SharedQueueTaskOptions) | self._registry.failure_fields(queue, on_failure)
 
         def register(function: Callable[..., Any]) -> Task[..., Any, Any]:
             task: Task[..., Any, Any] = Task(self._client, function, name, queue, fields, rules)
@@ -322,16 +325,30 @@ class Millpond:
         return self._client.hooks.listeners[event]
 
     def declare_queue(
-        self, name: str, *, group_limit: int | GroupLimit | None = None, **options: Unpack[JobQueueOptions]
+        self,
+        name: str,
+        *,
+        group_limit: int | GroupLimit | None = None,
+        default_cost: int | None = None,
+        **options: Unpack[JobQueueOptions],
     ) -> JobQueue:
         """Sets the options with which a job queue is created, and which workers apply when they start.
 
-        `group_limit` is the most active jobs of one group, across all workers.
+        `group_limit` is the most active jobs of one group, across all workers. `default_cost` is the queue's `cost`.
         """
         queue = self.job_queue(name)
-        self._client.queue_options.setdefault(name, {}).update(to_wire(options, JobQueueOptions))
+        if check_cost("default_cost", default_cost) is not None and "cost" in options:
+            raise invalid_field("cost", options["cost"], "none with default_cost, which is the same setting of a queue")
+        self._registry.declare_queue(name, to_wire(options, JobQueueOptions) | given(cost=default_cost))
         self._registry.fetch_options.setdefault(name, {}).update(given(group_limit=group_limit))
         return queue
+
+    def limit(self, name: str, **options: Unpack[LimitOptions]) -> Limit:
+        """Declares a rate limit that tasks and queues can share. Without options, it only returns the handle."""
+        limit = Limit(self._client, name)
+        if options:
+            limit._declare(options)
+        return limit
 
     def job_queue(self, name: str) -> JobQueue:
         return JobQueue(self._client, name)
@@ -418,6 +435,9 @@ class Millpond:
     def _job_queues(self) -> Operation[list[JobQueueInfo]]:
         return list(map(read_job_queue, (yield from self._client.connection.pages("/jobQueues", "job_queues"))))
 
+    def _limits(self) -> Operation[list[LimitInfo]]:
+        return list(map(read_limit, (yield from request_limits(self._client, "GET", "/limits"))["limits"]))
+
     def _schedules(self, queue: str | None = None) -> Operation[list[Wire]]:
         schedules = yield from self._client.connection.pages("/jobSchedules", "schedules", **given(queue=queue))
         return [each | {"job": self._client.coder.lenient.decode_job(each["job"])} for each in schedules]
@@ -447,6 +467,7 @@ class Millpond:
     publish, apublish = both(_publish)
     job_queues, ajob_queues = both(_job_queues)
     job_batches, ajob_batches = both_iterators(_job_batches)
+    limits, alimits = both(_limits)
     schedules, aschedules = both(_schedules)
     workers, aworkers = both(_workers)
     get_flow, aget_flow = both(_get_flow)

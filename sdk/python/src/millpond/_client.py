@@ -82,6 +82,8 @@ class Client:
     """What the other tasks declare, by queue and name."""
     shared_keys: SharedKeys = field(default_factory=SharedKeys)
     own_coder: Coder = PLAIN
+    limits: dict[str, Wire] = field(default_factory=dict)
+    """The settings of each declared limit."""
 
     @property
     def connection(self) -> Connection:
@@ -127,10 +129,20 @@ class Client:
         """Creates those job queues that are missing, with their declared options."""
         wanted = list(names)
         queues = {name: self.declaration(name) for name in (*wanted, *self.queue_options, *self.queue_task_options)}
-        return Declarations(self.connection, {"queues": queues, "applied": []}).ensure(wanted, deadline)
+        return self._declarations(queues).ensure(wanted, deadline)
+
+    def create_limit(self, name: str) -> Operation[None]:
+        """Creates a limit if it is declared here and missing."""
+        if name in self.limits:
+            yield from self._declarations({}).ensure_limit(name)
+
+    def _declarations(self, queues: dict[str, QueueDeclaration]) -> Declarations:
+        return Declarations(self.connection, {"queues": queues, "applied": [], "limits": self.limits})
 
     def ensure_queue(self, name: str, options: Wire) -> Operation[Wire]:
         """Creates a job queue, or applies the options to the existing one."""
         yield from self.create_queues(linked for linked in linked_queues(options) if linked != name)
+        if limit := options.get("limit"):
+            yield from self.create_limit(limit)
         created = yield from create_queue(self.connection, name, self._own_defaults | options)
         return created or (yield from change_queue(self.connection, name, options))

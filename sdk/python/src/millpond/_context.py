@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from ._batch import JobBatch, batch_of
 from ._calls.methods import CallMethods
-from ._client import Client
+from ._client import Client, EventName
 from ._clock import now
 from ._endings import read_failure
 from ._errors import CodecError, MillpondError, TerminalError, invalid_field, output_unavailable
@@ -77,6 +77,8 @@ class JobContext(StepMethods, CallMethods):
     _refusal: TerminalError | CodecError | None = None
     _postponement: "Settlement | None" = None
     _completion: Completion | None = None
+    _on_stored: Callable[[EventName], None] | None = None
+    """A listener for the event of this attempt alone."""
     _local_steps: InlineSteps | None = None
     _stubs: Mapping[str, Callable[..., object]] = {}
 
@@ -253,9 +255,9 @@ class JobContext(StepMethods, CallMethods):
         """It rises when a step that failed an attempt succeeds."""
         return max(int(self._job["retry_limit"]), self._steps.store.retry_limit if self._steps else 0)
 
-    def _is_retried_after(self, error: BaseException) -> bool:
+    def _may_retry_after(self, error: BaseException) -> bool:
         is_final = self._steps is not None and self._steps.failures.is_final(error)
-        return self.retry_count < self._retry_limit and self._rules.retries(error) and not is_final
+        return self._retry_limit > 0 and self._rules.retries(error) and not is_final
 
     def _time_after(self, since: float, wait: float) -> float:
         """Returns when a wait ends, which may use half of the attempt's remaining time."""

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TypedDict
+from typing import Any, TypedDict
 
 from ._errors import MillpondError
 from ._http.connection import Connection
@@ -21,6 +21,7 @@ LINKS = ("dead_letter", "on_complete", "on_failure")
 _QUEUES_PER_REQUEST = 1000
 _TASK_NAME_BYTES_MAX = 255
 _DECLARABLE = {*JobSettings.__annotations__, "priority", "on_failure"}
+_NEWER_OPTIONS = ("on_failure", "limit", "circuit_breaker", "cost")
 
 
 class QueueDeclaration(TypedDict, total=False):
@@ -37,6 +38,7 @@ class Declared(TypedDict):
     queues: dict[str, QueueDeclaration]
     applied: list[str]
     """The queues that a worker changes. It only creates the others."""
+    limits: dict[str, Wire]
 
 
 def linked_queues(options: Wire) -> list[str]:
@@ -54,6 +56,7 @@ class Declarations:
         self._server = server
         self._queues = declared["queues"]
         self._applied = declared["applied"]
+        self._limits = declared["limits"]
 
     def ensure(self, names: Iterable[str], deadline: float | None = None) -> Operation[None]:
         """Creates those queues that are missing, and changes no other."""
@@ -69,6 +72,10 @@ class Declarations:
             if error.code != "credential_scope":
                 raise
 
+    def ensure_limit(self, name: str) -> Operation[None]:
+        if (yield from self._post({"mode": "ensure"}, [], [name], None)) is None:
+            raise _needs_newer_server("limit", f"the limit {name}")
+
     def apply(self, worker_id: str | None) -> Operation[list[str]]:
         """Returns the server's warnings."""
         queues = self._with_linked(self._applied, set())
@@ -78,6 +85,8 @@ class Declarations:
         results = yield from self._declare("apply", self._applied, worker_id)
         if results is None:
             yield from self._set_up_older_server(queues, self._applied)
+            for name in self._limits_of([], with_unused=True):
+                raise _needs_newer_server("limit", f"the limit {name}")
             return []
         yield from self._annotate(self._applied)
         return _warnings(results)
@@ -95,18 +104,37 @@ class Declarations:
         results: list[Wire] = []
         for start in range(0, len(names), _QUEUES_PER_REQUEST):
             page = names[start : start + _QUEUES_PER_REQUEST]
-            body = given(mode=mode, worker_id=worker_id) | {"queues": list(map(self._entry, page))}
-            try:
-                response = yield from self._server.request(
-                    "POST", "/jobs:declare", body, idempotent=True, deadline=deadline, retry=mode != "renew"
-                )
-            except MillpondError as error:
-                if error.status in (404, 405) and error.code != "environment_not_found":
-                    return None
-                _name_queue(error, "create" if mode == "ensure" else "declare", page)
-                raise
+            limits = self._limits_of(page, with_unused=mode != "ensure")
+            response = yield from self._post(given(mode=mode, worker_id=worker_id), page, limits, deadline)
+            if response is None:
+                return None
             results += response["results"]
         return results
+
+    def _post(self, fields: Wire, queues: list[str], limits: list[str], deadline: float | None) -> Operation[Any]:
+        body = fields | {"queues": list(map(self._entry, queues))}
+        if limits:
+            body["limits"] = [{"name": name} | self._limits[name] for name in limits]
+        request = self._server.request(
+            "POST", "/jobs:declare", body, idempotent=True, deadline=deadline, retry=fields["mode"] != "renew"
+        )
+        try:
+            return (yield from request)
+        except MillpondError as error:
+            if error.status in (404, 405) and error.code != "environment_not_found":
+                return None
+            verb = "create" if fields["mode"] == "ensure" else "declare"
+            if not queues or (error.field or "").startswith("limits["):
+                _name_subject(error, f"{verb} the limit", limits)
+            else:
+                _name_subject(error, f"{verb} the job queue", queues)
+            raise
+
+    def _limits_of(self, queues: list[str], *, with_unused: bool) -> list[str]:
+        """Leaves out those of the application's other queues, which a narrow key may not reach."""
+        own = {self._options(name).get("limit") for name in queues}
+        used = {self._options(name).get("limit") for name in self._queues}
+        return [name for name in self._limits if name in own or (with_unused and name not in used)]
 
     def _keep_retry_limit(self, name: str, worker_id: str | None) -> Operation[None]:
         """Django's default is sent as an option, so its first declaration would discard an operator's value."""
@@ -126,7 +154,8 @@ class Declarations:
         # Queued jobs follow a declaration but not a PATCH, so the tasks have the value until the queue has it again.
         interim = own.copy()
         interim["tasks"] = {task: kept | options for task, options in own.get("tasks", {}).items()}
-        declarations = Declarations(self._server, {"queues": {name: interim}, "applied": [name]})
+        queues = self._queues | {name: interim}
+        declarations = Declarations(self._server, {"queues": queues, "applied": [name], "limits": self._limits})
         if (yield from declarations._declare("apply", [name], worker_id)):
             yield from change_queue(self._server, name, kept)
 
@@ -166,13 +195,16 @@ class Declarations:
         for name in names:
             options = self._options(name, without="priority")
             for owner, declared in [(name, options), *self._queues.get(name, {}).get("tasks", {}).items()]:
-                if declared.get("on_failure"):
-                    message = f"on_failure of {owner} needs a newer Millpond server; upgrade it"
-                    raise MillpondError("unknown_field", message, field="on_failure")
+                for option in filter(declared.get, _NEWER_OPTIONS):
+                    raise _needs_newer_server(option, f"{option} of {owner}")
             defaults = self._queues.get(name, {}).get("defaults", {})
             created = yield from create_queue(self._server, name, defaults | options, deadline)
             if not created and name in changed:
                 yield from change_queue(self._server, name, options)
+
+
+def _needs_newer_server(field: str, subject: str) -> MillpondError:
+    return MillpondError("unknown_field", f"{subject} needs a newer Millpond server; upgrade it", field=field)
 
 
 def _has_undeclared_retry_limit(queue: Wire) -> bool:
@@ -184,11 +216,11 @@ def _warnings(results: list[Wire]) -> list[str]:
     return [warning for result in results for warning in result.get("warnings", [])]
 
 
-def _name_queue(error: MillpondError, verb: str, names: list[str]) -> None:
-    """Replaces a queue's position in the request with its name."""
-    if error.field and (place := re.match(r"queues\[(\d+)\]\.(?:options\.)?", error.field)):
+def _name_subject(error: MillpondError, action: str, names: list[str]) -> None:
+    """Replaces the position of a queue or limit in the request with its name."""
+    if error.field and (place := re.match(r"(?:queues|limits)\[(\d+)\]\.(?:options\.)?", error.field)):
         names = [names[int(place[1])]]
         error.field = error.field.removeprefix(place[0])
         error.message = error.message.replace(place[0], "")
-    subject = f"queue {names[0]}" if len(names) == 1 else "queues"
-    error.message = f"cannot {verb} the job {subject}: {error}"
+    attempted = f"{action} {names[0]}" if len(names) == 1 else f"{action}s"
+    error.message = f"cannot {attempted}: {error}"

@@ -4,9 +4,11 @@ import math
 import re
 import reprlib
 from datetime import timedelta
-from typing import Any, Literal
+from typing import Any, Literal, TypeAlias, get_args
 
 from ._running import encoded_attempts, running
+
+Hold: TypeAlias = Literal["queue", "group", "limit"]
 
 
 class MillpondError(Exception):
@@ -125,12 +127,23 @@ class RetryAfterError(Exception):
 
 
 class SnoozeError(Exception):
-    """Runs the job again after `delay`, without using an attempt. `hold_queue` also holds its queue that long."""
+    """Runs the job again after `delay`, without using an attempt.
 
-    def __init__(self, delay: float | timedelta, *, hold_queue: bool = False) -> None:
+    `hold` also holds its queue, its group or all queues of its limit that long. `hold_queue` means `hold="queue"`.
+    """
+
+    # For the pickles and stored errors of 0.4.0.
+    hold: Hold | None = None
+
+    def __init__(self, delay: float | timedelta, *, hold: Hold | None = None, hold_queue: bool = False) -> None:
+        if hold not in (None, *get_args(Hold)):
+            raise invalid_field("hold", hold, "queue, group or limit")
+        if hold_queue and hold not in (None, "queue"):
+            raise invalid_field("hold", hold, "queue, because hold_queue is set")
         super().__init__(delay)
         self.delay = delay_seconds(delay)
-        self.hold_queue = hold_queue
+        self.hold = "queue" if hold_queue else hold
+        self.hold_queue = self.hold == "queue"
 
 
 class UnknownTaskError(Exception):
@@ -189,6 +202,11 @@ def chosen_outcome(error: BaseException) -> TerminalError | RetryAfterError | Sn
     return max(
         (each for each in errors if isinstance(each, RetryAfterError)), key=lambda each: each.delay, default=None
     )
+
+
+def hold_of(snooze: SnoozeError) -> Hold | None:
+    """Middleware or a subclass can have set `hold_queue`."""
+    return snooze.hold or ("queue" if snooze.hold_queue else None)
 
 
 def output_unavailable(id: str, why: str) -> MillpondError:

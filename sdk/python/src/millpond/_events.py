@@ -52,6 +52,8 @@ class Announcement:
         self.event = event
         self._name = name
         self._listeners = list(event.job._client.hooks.listeners[name])
+        if on_stored := event.job._on_stored:
+            self._listeners.insert(0, lambda _: on_stored(name))
         self.is_async = bool(self._listeners) and all(map(inspect.iscoroutinefunction, self._listeners))
 
     def run(self, loop: Loop = None) -> None:

@@ -92,12 +92,28 @@ class JobQueue:
             "POST", f"/queues/{self.name}:resume", {}, idempotency_key=retry_key()
         )
 
-    def _hold(self, delay: Duration | None = None, *, until: datetime | None = None) -> Operation[None]:
-        """Starts no job for up to 14 days. It never shortens an earlier hold."""
-        yield from self._post("hold", given(delay=delay, until=until), idempotent=True)
+    def _hold(
+        self,
+        delay: Duration | None = None,
+        *,
+        until: datetime | None = None,
+        group_id: str | None = None,
+        limit: bool = False,
+    ) -> Operation[None]:
+        """Starts no job for up to 14 days. It never shortens an earlier hold.
 
-    def _clear_hold(self) -> Operation[None]:
-        yield from self._post("hold", {"clear": True}, idempotent=True)
+        `group_id` holds only that group, and `limit` holds every queue that shares this one's limit.
+        """
+        yield from self._post(
+            "hold", given(delay=delay, until=until, group_id=group_id, limit=limit or None), idempotent=True
+        )
+
+    def _clear_hold(self, *, group_id: str | None = None, limit: bool = False) -> Operation[None]:
+        yield from self._post("hold", given(clear=True, group_id=group_id, limit=limit or None), idempotent=True)
+
+    def _close_breaker(self, *, group_id: str | None = None) -> Operation[None]:
+        """Closes the circuit breaker of one group, or else all those of the queue."""
+        yield from self._post("closeBreaker", given(group_id=group_id), idempotent=True)
 
     def _send(
         self,
@@ -275,6 +291,7 @@ class JobQueue:
     resume, aresume = both(_resume)
     hold, ahold = both(_hold)
     clear_hold, aclear_hold = both(_clear_hold)
+    close_breaker, aclose_breaker = both(_close_breaker)
     send, asend = both(_send)
     fetch, afetch = both(_fetch)
     complete, acomplete = both(_complete)

@@ -11,6 +11,8 @@ from ._wire.json import copy_json
 Duration: TypeAlias = float | timedelta
 """Seconds, or a timedelta."""
 
+COST_MAX = 10**12
+
 
 class Group(TypedDict):
     id: str
@@ -27,6 +29,30 @@ class RateLimit(TypedDict):
     per: Duration
     count_resumes: NotRequired[bool]
     """Whether a job that resumes after a sleep or wait counts as a start. Default: true."""
+
+
+class NamedLimit:
+    """The part of a `Limit` that options need."""
+
+    name: str
+
+
+class CircuitBreaker(TypedDict, total=False):
+    failures: int
+    """How many different jobs in a row must fail alike to open it, from 2 to 100. Default: 5."""
+    max_open: Duration
+    """How long it stays open before attempts count again, from 1 s to 14 days. Default: 1 hour."""
+
+
+class LimitOptions(TypedDict, total=False):
+    max: int
+    """The greatest total cost of the jobs that start in any window, from 1 to 10^12."""
+    per: Duration
+    """The length of the window, from 1 s to 31 days."""
+    per_group: bool
+    """Gives each group its own window. Default: false."""
+    count_resumes: bool
+    """Whether a job that resumes after a sleep or wait counts again. Default: true."""
 
 
 class JobSettings(TypedDict, total=False):
@@ -60,9 +86,11 @@ class JobSettings(TypedDict, total=False):
     """Replaces the task's name in the copy for `on_failure`."""
 
 
-class FailureQueue(TypedDict, total=False):
-    """Apart from the other settings, because a decorator takes a task under this name."""
+class PlainSettings(TypedDict, total=False):
+    """Apart from the other settings, because a decorator takes a function or a task under these names."""
 
+    cost: int | None
+    """What each start counts against the queue's `limit`, from 0 to 10^12. Default: 1."""
     on_failure: str | None
     """The job queue that receives a copy when the job fails for good, is cancelled or expires."""
 
@@ -77,7 +105,7 @@ class JobChanges(JobSettings, total=False):
     """The key of fair queues, group limits and group rate limits, such as a tenant."""
 
 
-class JobUpdate(JobChanges, FailureQueue, total=False):
+class JobUpdate(JobChanges, PlainSettings, total=False):
     data: Any
 
 
@@ -102,11 +130,20 @@ class SendOptions(JobChanges, total=False):
     """Stored in place of the current trace context."""
 
 
-class JobOptions(SendOptions, FailureQueue):
+class JobOptions(SendOptions, PlainSettings):
     """The options of a job."""
 
 
-class JobQueueSettings(JobSettings, total=False):
+class ServiceSettings(TypedDict, total=False):
+    """The settings of a queue whose jobs call another service."""
+
+    limit: NamedLimit | str | None
+    """A `Limit` that it shares with other queues, or the name of one. Default: none."""
+    circuit_breaker: bool | CircuitBreaker | None
+    """Holds its jobs during an outage, so that they use no retries. Default: false."""
+
+
+class JobQueueSettings(JobSettings, ServiceSettings, total=False):
     policy: Literal["standard", "short", "singleton", "stately", "exclusive", "key_strict_fifo"]
     """Limits the jobs that share a `singleton_key`. Only a declaration changes it. Default: `standard`."""
     fair: bool
@@ -124,7 +161,7 @@ class JobQueueSettings(JobSettings, total=False):
     annotations: dict[str, str]
 
 
-class JobQueueOptions(JobQueueSettings, FailureQueue):
+class JobQueueOptions(JobQueueSettings, PlainSettings):
     """The options of a job queue."""
 
 
@@ -211,10 +248,11 @@ _DURATIONS = {
     *("retry_delay", "retry_delay_max", "expire_in", "heartbeat", "retention", "delete_after", "throttle"),
     *("dedup_window", "min_interval", "look_back", "visibility_timeout", "ttl", "wait", "rate_limit.per"),
     *("group_rate_limit.per", "backoff.initial", "backoff.max", "debounce_delay", "debounce_delay_max"),
+    *("per", "circuit_breaker.max_open"),
 }
 _TIMES = {"start_at", "created_after", "created_before", "finished_after", "finished_before", "until"}
 _FREQUENCIES = {1: "SECONDLY", 60: "MINUTELY", 3600: "HOURLY"}
-_NESTED = {"rate_limit", "group_rate_limit", "backoff"}
+_NESTED = {"rate_limit", "group_rate_limit", "backoff", "circuit_breaker"}
 
 
 def duration(value: float) -> str:
@@ -233,6 +271,8 @@ def to_wire(options: Mapping[str, object], declared: type) -> dict[str, Any]:
             hint = "the timeout of a job is expire_in; " if name.startswith("time") and "expire_in" in known else ""
             message = f"{name} is not an option; {hint}known options: {', '.join(sorted(known))}"
             raise MillpondError("unknown_field", message, field=name)
+    if "circuit_breaker" in known and not isinstance(options.get("limit"), NamedLimit | str | None):
+        raise invalid_field("limit", options["limit"], "the result of app.limit(), or a limit's name")
     return {name: _convert(name, value) for name, value in options.items()}
 
 
@@ -272,6 +312,12 @@ def given(**fields: object) -> dict[str, Any]:
     return {name: _convert(name, value) for name, value in fields.items() if value is not None}
 
 
+def check_cost(field: str, value: object) -> int | None:
+    if value is not None and (type(value) is not int or not 0 <= value <= COST_MAX):
+        raise invalid_field(field, value, f"an integer from 0 to {COST_MAX}")
+    return value
+
+
 def _convert(name: str, value: object) -> object:
     # The server would take None for its default, but a reader for "no timeout".
     if value is None and name != "expire_in":
@@ -292,6 +338,10 @@ def _convert(name: str, value: object) -> object:
         if not isinstance(value, str):
             raise invalid_field(name, value, "a string, or a dict with id and tier")
         value = {"id": value}
+    if name == "cost":
+        return check_cost(name, value)
+    if name == "limit" and isinstance(value, NamedLimit):
+        return value.name
     if name == "group_limit" and isinstance(value, int):
         value = {"default": value}
     return copy_json(name, value)

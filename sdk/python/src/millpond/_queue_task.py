@@ -81,7 +81,8 @@ class QueueTask(Task[P, R, C]):
             self._rules.check_call(name, [None] * len(parameters), {})
         self._signature = signature.replace(parameters=parameters)
         self._input = parameters[0] if parameters else None
-        self._declared = _select(fields, *JobQueueOptions.__annotations__, "priority")
+        self._declared = _select(fields, *JobQueueOptions.__annotations__, "priority") | self._rules.cost.declared
+        self._is_stub = known is StubOptions
         self._filters = _select(fields, *_FILTERS)
         self._concurrency = limit = fields.get("concurrency")
         if limit is not None and (type(limit) is not int or not 1 <= limit <= _CONCURRENCY_MAX):
@@ -103,7 +104,9 @@ class QueueTask(Task[P, R, C]):
                 raise TypeError(f"{self.name}: {error}") from None
         types = self._rules.types
         payload = types.payload(self.name, [*args, *kwargs.values()], {})
-        fields = self._options | {"data": next(iter(payload["args"]), None)}
+        data = next(iter(payload["args"]), None)
+        received = payload | {"args": self._arguments_for(data)}
+        fields = self._rules.cost.added_to(self._options, received, is_declared=not self._is_stub) | {"data": data}
         return PreparedJob(self.queue, fields, types if types.serves_handles else None)
 
 

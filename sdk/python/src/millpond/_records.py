@@ -4,6 +4,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, TypeAlias, TypedDict
 
+from ._options import parse_duration
+
 JobState: TypeAlias = Literal["created", "retry", "active", "completed", "cancelled", "failed"]
 JobStateFilter: TypeAlias = JobState | Literal["ready", "deferred", "blocked"]
 """A job's state, or what a `created` or `retry` job waits for: a worker, its start time or a parent."""
@@ -115,6 +117,50 @@ class JobStep:
     signal_number: int | None = None
     call: Wire | None = None
     """For a call, its jobs by `total`, `started`, `completed` and `failed`, and the first one as `child`."""
+    tries_refunded: int = 0
+    """Those of its `tries` that used no retry, because a circuit breaker was open."""
+
+
+@dataclass(frozen=True, slots=True)
+class HeldGroup:
+    id: str
+    until: datetime
+
+
+@dataclass(frozen=True, slots=True)
+class Breaker:
+    """A circuit breaker that is not closed."""
+
+    group_id: str | None
+    """None if it is that of the whole queue."""
+    state: Literal["open", "recovering", "expired"]
+    error: str
+    open_time: datetime
+    next_probe_time: datetime | None
+
+
+@dataclass(frozen=True, slots=True)
+class LimitGroup:
+    id: str
+    used: int
+
+
+@dataclass(frozen=True, slots=True)
+class LimitInfo:
+    name: str
+    max: int
+    per: float
+    """In seconds."""
+    per_group: bool
+    count_resumes: bool
+    queues: list[str]
+    used: int
+    """The cost in the current window. With `per_group`, that of the fullest group."""
+    groups: tuple[LimitGroup, ...]
+    """With `per_group`, the fullest."""
+    held_until: datetime | None
+    held_groups: tuple[HeldGroup, ...]
+    """The first 100."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,6 +182,10 @@ class JobQueueInfo:
     """The failed jobs that were redriven."""
     waiting_count: int = 0
     """The deferred jobs that wait for a signal or a call."""
+    limit_held_until: datetime | None = None
+    held_groups: tuple[HeldGroup, ...] = ()
+    """The first 100."""
+    breakers: tuple[Breaker, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -268,7 +318,7 @@ def read_step(step: Wire) -> JobStep:
         name: datetime.fromisoformat(step[name])
         for name in step.keys() & {"start_time", "end_time", "deadline", "signal_time"}
     }
-    return JobStep(**_declared(JobStep, {"superseded": False, "final": False} | step | times))
+    return JobStep(**_declared(JobStep, {"superseded": False, "final": False, "tries_refunded": 0} | step | times))
 
 
 def read_group(group: Wire) -> JobGroupStatus:
@@ -296,4 +346,35 @@ def read_job_queue(queue: Wire) -> JobQueueInfo:
     # An older server does not count redriven or waiting jobs.
     status = {"redriven_count": 0, "waiting_count": 0} | queue["status"]
     counts = {name: status[name] for name in JobQueueInfo.__annotations__ if name.endswith("_count")}
-    return JobQueueInfo(name=queue["id"], **counts, paused=status["paused"], why=status["why"]["detail"], raw=queue)
+    return JobQueueInfo(
+        name=queue["id"],
+        **counts,
+        paused=status["paused"],
+        why=status["why"]["detail"],
+        raw=queue,
+        limit_held_until=_time(status, "limit_held_until"),
+        held_groups=_held_groups(status),
+        breakers=tuple(map(_read_breaker, status.get("breakers", []))),
+    )
+
+
+def read_limit(limit: Wire) -> LimitInfo:
+    fields = _declared(LimitInfo, limit)
+    fields["per"] = parse_duration(limit["per"])
+    fields["groups"] = tuple(LimitGroup(each["id"], each["used"]) for each in limit.get("groups", []))
+    fields["held_until"] = _time(limit, "held_until")
+    fields["held_groups"] = _held_groups(limit)
+    return LimitInfo(**fields)
+
+
+def _read_breaker(breaker: Wire) -> Breaker:
+    times = {name: _time(breaker, name) for name in ("open_time", "next_probe_time")}
+    return Breaker(**_declared(Breaker, breaker | times))
+
+
+def _held_groups(fields: Wire) -> tuple[HeldGroup, ...]:
+    return tuple(HeldGroup(each["id"], datetime.fromisoformat(each["until"])) for each in fields.get("held_groups", []))
+
+
+def _time(fields: Wire, name: str) -> datetime | None:
+    return datetime.fromisoformat(fields[name]) if name in fields else None

@@ -12,7 +12,7 @@ from ._client import Client
 from ._errors import MillpondError, invalid_field
 from ._handle import JobHandle
 from ._operation import arun, run
-from ._options import Duration, JobOptions, overridden
+from ._options import Duration, JobOptions, ServiceSettings, overridden
 from ._records import Wire
 from ._send import PreparedJob, Sender
 from ._tasks.rules import TaskRules
@@ -60,7 +60,8 @@ class Task(Generic[P, R, C]):
         self.queue = check_name("queue", queue)
         self._is_async = inspect.iscoroutinefunction(function)
         self._client = client
-        self._options = options
+        self._queue_settings = {key: value for key, value in options.items() if key in ServiceSettings.__annotations__}
+        self._options = {key: value for key, value in options.items() if key not in self._queue_settings}
         self._rules = TaskRules(function, **rules)
         self._connection: object = None
         self._request_timeout: Duration | None = None
@@ -92,6 +93,9 @@ class Task(Generic[P, R, C]):
                 task._options.pop(alternative, None)
         if queue is not None:
             task.queue = check_name("queue", queue)
+            for option in filter(self._queue_settings.get, self._queue_settings):
+                if option not in self._client.queue_options.get(queue, ()):
+                    raise invalid_field("queue", queue, f"one that declares a {option}, because {self.name} has one")
         if connection is not _UNCHANGED:
             task._connection = connection
         if request_timeout is not None:
@@ -124,5 +128,7 @@ class Task(Generic[P, R, C]):
         self._rules.check_call(self.name, args, kwargs)
         self._client.shared_keys.note_job(self.queue, self.name, self._options.get("dedup_key"))
         types = self._rules.types
-        fields = self._options | {"data": types.payload(self.name, args, kwargs)}
+        payload = types.payload(self.name, args, kwargs)
+        is_declared = self.name in self._client.task_options.get(self.queue, ())
+        fields = self._rules.cost.added_to(self._options, payload, is_declared=is_declared) | {"data": payload}
         return PreparedJob(self.queue, fields, types if types.serves_handles else None, self.name)

@@ -16,6 +16,8 @@ from ._declarations import Declarations
 from ._errors import CodecError, MillpondError, seconds
 from ._events import event_after
 from ._http.connection import Connection
+from ._job_queue import JobQueue
+from ._limit import Limit
 from ._operation import Operation, Sleep, both, run
 from ._options import Duration
 from ._queue_task import QueueTask
@@ -23,7 +25,8 @@ from ._records import Job, Wire
 from ._streams.buffer import ChunkBuffer
 from ._task import Task
 from ._tasks.completion import NotCommittedError
-from ._tasks.execution import Execution
+from ._tasks.execution import Execution, settle_request
+from ._tasks.holds import hold_request, warn_of_refused_hold
 from ._tasks.inline import RunHere, settle_unfenced, thread_runner
 from ._tasks.registry import Registry, registries
 from ._tasks.unit import TestJob
@@ -90,7 +93,7 @@ class TestServer:
         return sorted(map(_decoded, jobs), key=lambda job: job.create_time)
 
     def run_deferred(self) -> None:
-        """Ends delays, snoozes, holds, and the retry delays of jobs and steps. It leaves sleeps and waits."""
+        """Ends delays, snoozes, holds, open breakers, and the retry delays of jobs and steps, but no sleep or wait."""
         for job in self.enqueued():
             queue = self._inspector.job_queue(job.queue)
             if "waiting_for" not in job.raw:
@@ -100,7 +103,12 @@ class TestServer:
             for name in {step.name for step in steps if (step.kind, step.state) == ("run", "pending")}:
                 run(self._connection.request("POST", f"{handle._path}:wake", {"name": name}))
         for info in self._inspector.job_queues():
-            self._inspector.job_queue(info.name).clear_hold()
+            queue = self._inspector.job_queue(info.name)
+            if limit := info.raw["spec"].get("limit"):
+                _clear_holds(self._inspector.limit(limit))
+            _clear_holds(queue)
+            if info.breakers:
+                queue.close_breaker()
 
     def _drain(self, *, raise_errors: bool = True, timeout: Duration = 30) -> Operation[list[Job]]:
         """Runs ready jobs in this thread until none is left, and returns them as they were after each attempt.
@@ -185,10 +193,9 @@ class TestServer:
         reports = _Reports(self._connection, job)
         execution = Execution(registry, job, reports.add)
         yield _Run(execution)
-        path = f"/jobQueues/{job['queue']}"
-        job_path = f"{path}/jobs/{job['id']}"
+        job_path = f"/jobQueues/{job['queue']}/jobs/{job['id']}"
         request = self._connection.request
-        verb, fields, holds_queue = execution.settlement
+        verb = execution.settlement.verb
         error = execution.error
         if reports.may_commit and (yield from request("GET", job_path))["state"] == "completed":
             execution.adopt_commit()
@@ -196,15 +203,34 @@ class TestServer:
             error = None if isinstance(error, NotCommittedError) else error
         else:
             yield from reports.store()
-            if holds_queue:
-                yield from request("POST", f"{path}:hold", {"delay": fields["delay"]})
-            yield from settle_unfenced(execution, verb)
+            yield from self._settle(execution, job)
         stored = yield from request("GET", job_path)
         if verb != "release":
             yield RunHere(execution.announcement(event_after(verb, job, stored)))
         if error and (raise_errors or not isinstance(error, Exception | SystemExit)):
             raise error
         return registry.client.coder.lenient.read_job(stored)
+
+    def _settle(self, execution: Execution, job: Wire) -> Operation[None]:
+        settlement = execution.settlement
+        if hold := hold_request(job, settlement):
+            try:
+                yield from self._connection.request("POST", *hold)
+            except MillpondError as error:
+                warn_of_refused_hold(job, settlement, error)
+        if settlement.verb == "fail":
+            # A circuit breaker takes a failure without a fence for an operator's.
+            entry = {"id": job["id"], "lease_generation": job["lease_generation"]} | settlement.fields
+            if (yield from self._connection.request("POST", *settle_request(job["queue"], "fail", [entry])))["ids"]:
+                return
+        yield from settle_unfenced(execution, settlement.verb)
+
+
+def _clear_holds(held: JobQueue | Limit) -> None:
+    held.clear_hold()
+    while groups := held.get().held_groups:
+        for group in groups:
+            held.clear_hold(group_id=group.id)
 
 
 def _decoded(job: Job) -> Job:

@@ -78,6 +78,10 @@ class Call:
     def place(self, order: int) -> None:
         self.order = order
 
+    def withdraw(self) -> None:
+        self.order = None
+        self.entry = {name: value for name, value in self.entry.items() if name not in ("order", "final")}
+
     def fail(self, error: BaseException) -> None:
         self.error = error
 

@@ -57,6 +57,10 @@ class Lane:
         self._journal.place(call)
         yield from ()
 
+    def withdraw(self, call: Call) -> None:
+        """Undoes `place`, so that later outcomes do not wait for the step."""
+        call.withdraw()
+
     def hold(self, call: Call) -> None:
         """Keeps later outcomes back until the call has returned."""
 
@@ -144,6 +148,13 @@ class LoopLane(Lane):
         self._place_arrived()
         self._journal.place(call)
         self.hold(call)
+
+    def withdraw(self, call: Call) -> None:
+        super().withdraw(call)
+        self._placed.discard(call)
+        self._queue = [entry for entry in self._queue if entry[2] is not call]
+        heapq.heapify(self._queue)
+        self._schedule()
 
     def hold(self, call: Call) -> None:
         if call.order is None:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from .._clock import now
-from .._errors import RetryAfterError, SnoozeError, chosen_outcome
+from .._errors import RetryAfterError, SnoozeError, chosen_outcome, hold_of
 from .._integrations import tracing
 from .._operation import Operation, Shielded, Sleep
 from .._options import duration
@@ -172,23 +172,34 @@ class _Step:
         outcome = chosen_outcome(error)
         if isinstance(outcome, SnoozeError):
             release = {"delay": duration(outcome.delay)}
-            self._gate.suspend(f"step {self._name!r} has snoozed the job", release, hold_queue=outcome.hold_queue)
+            self._gate.suspend(f"step {self._name!r} has snoozed the job", release, hold=hold_of(outcome))
         fields = self._failure(error)
         feature = f"step {self._name!r} raised {fields['error']['name']}, and its option `retries`"
-        if fields["tries"] > retries or not self._context._rules.retries(error):
+        if not retries or not self._context._rules.retries(error):
             yield Shielded(self._store_in_order(fields | {"final": True}, feature))
             return
         delay = outcome.delay if isinstance(outcome, RetryAfterError) else self._options.retry_delay
         if delay is not None:
             fields["retry_delay"] = duration(delay)
-        yield Shielded(self._store(fields | {"retry": True}, feature))
+        if fields["tries"] - self._call.entry.get("tries_refunded", 0) > retries:
+            yield Shielded(self._store_last_try(fields, feature))
+        else:
+            # With `replay` and no delay, a circuit breaker would ignore it as the error of a step without retries.
+            has_replay = fields.get("retry_delay") != duration(0)
+            yield Shielded(self._store(fields | {"retry": True}, feature, has_replay=has_replay))
+
+    def _store_last_try(self, fields: Wire, feature: str) -> Operation[None]:
+        """While a circuit breaker is open, the server refunds the try, and the step has no outcome after all."""
+        yield from self._store_in_order(fields | {"final": True, "exhausted": True}, feature)
+        if self._call.state in ("pending", "absent"):
+            self._lane.withdraw(self._call)
 
     def _store_in_order(self, fields: Wire, feature: str | None) -> Operation[None]:
         yield from self._lane.place(self._call)
         yield from self._store(fields | {"order": self._call.order}, feature)
 
-    def _store(self, fields: Wire, feature: str | None) -> Operation[None]:
-        return self._gate.guard(self._steps.writer.write([Write(self._call, fields, feature)]))
+    def _store(self, fields: Wire, feature: str | None, *, has_replay: bool = True) -> Operation[None]:
+        return self._gate.guard(self._steps.writer.write([Write(self._call, fields, feature, has_replay)]))
 
     def _failure(self, error: BaseException, **replay: object) -> Wire:
         return {

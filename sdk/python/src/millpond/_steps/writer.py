@@ -31,6 +31,7 @@ class Write(NamedTuple):
     fields: Wire
     feature: str | None = None
     """What cannot work on an older server. Without this, such a server gets the part that it knows."""
+    has_replay: bool = True
 
 
 class Writer:
@@ -132,7 +133,7 @@ class Writer:
         replay = call.replay | item.pop("replay", {})
         if self.is_older_server:
             return {name: value for name, value in item.items() if name != "order"}
-        if "cancel" in item:
+        if "cancel" in item or not write.has_replay:
             return item
         if call.after and call.after.entry:
             replay["after"] = call.after.entry["number"]

@@ -15,6 +15,7 @@ from .._clock import now
 from .._context import JobContext, cancellable, describe, running, task_logger
 from .._errors import (
     CodecError,
+    Hold,
     JobSuspended,
     RetryAfterError,
     SnoozeError,
@@ -22,6 +23,7 @@ from .._errors import (
     TerminalError,
     UnknownTaskError,
     chosen_outcome,
+    hold_of,
     invalid_field,
 )
 from .._events import Announcement, CompletedEvent, FailureEvent
@@ -46,7 +48,7 @@ class Settlement(NamedTuple):
     verb: Literal["complete", "fail", "terminal", "release"]
     fields: Wire
     """The job's `output`, `delay`, `wait_for` and `failed_steps`."""
-    hold_queue: bool = False
+    hold: Hold | None = None
 
 
 RELEASE = Settlement("release", {})
@@ -161,6 +163,7 @@ class Execution:
         _drop_tracebacks(self.error)
         _drop_tracebacks(self.context._refusal)
         self.error = self._result = None
+        self.context._on_stored = None
         if steps := self.context._steps:
             for error in steps.free():
                 _drop_tracebacks(error)
@@ -279,7 +282,7 @@ class Execution:
                 self._settle(result, raised)
         except SnoozeError as snooze:
             fields = {"delay": duration(snooze.delay)} | self._blame.fields
-            self.settlement = Settlement("release", fields, snooze.hold_queue)
+            self.settlement = Settlement("release", fields, hold_of(snooze))
             task_logger().info("%s is snoozed for %g s", describe(job), snooze.delay)
             _drop_tracebacks(snooze)
         except BaseException as error:  # noqa: BLE001 - even `sys.exit()` ends only the task, since its process runs others
@@ -338,7 +341,7 @@ class Execution:
         if gate and gate.is_suspended:
             if isinstance(error, Exception):
                 task_logger().error("middleware raised after %s was suspended", describe(self._job), exc_info=error)
-            self.settlement = Settlement("release", gate.release, gate.holds_queue)
+            self.settlement = Settlement("release", gate.release, gate.hold)
             task_logger().info("%s: %s", describe(self._job), gate.verdict)
         elif gate and gate.verdict:
             raise gate.verdict

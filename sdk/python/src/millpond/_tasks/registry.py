@@ -13,6 +13,7 @@ from .._client import Client
 from .._context import JobContext, current_job
 from .._declarations import TASKS_PER_QUEUE, Declared, QueueDeclaration, declarable
 from .._errors import TerminalError, UnknownTaskError, invalid_field
+from .._options import ServiceSettings
 from .._queue_task import QueueTask
 from .._records import Wire, read_job, task_name
 from .._send import PreparedJob
@@ -68,6 +69,8 @@ class Registry:
     """Every task and stub, under the name with which a step stores its handles."""
     task_finder: Callable[[], dict[str, dict[str, Wire]]] = dict
     """Returns what the tasks of the `rule_finders` declare, by queue and name."""
+    shared_settings: dict[str, Wire] = field(default_factory=dict)
+    """By queue, the `ServiceSettings` that its tasks have set, and that each must therefore state."""
 
     def __post_init__(self) -> None:
         registries[next(_numbers)] = self
@@ -88,6 +91,14 @@ class Registry:
             raise invalid_field("on_failure", task, "a task of @app.task, or its name")
         return {"on_failure": self.tasks[task].queue if task in self.tasks else queue, "on_failure_task": task}
 
+    def declare_queue(self, queue: str, options: Wire) -> None:
+        shared = self.shared_settings.get(queue, {})
+        for option in shared.keys() & options.keys():
+            if options[option] != shared[option]:
+                raise invalid_field(option, options[option], f"{shared[option]!r}, as the tasks of {queue} have")
+            del shared[option]
+        self.client.queue_options.setdefault(queue, {}).update(options)
+
     def add_task(self, task: Task[..., Any, Any]) -> None:
         if task.queue in self.handlers or task.queue in self.client.queue_task_options:
             raise invalid_field("queue", task.queue, "a queue without a handler or a queue task")
@@ -96,14 +107,44 @@ class Registry:
         # A module registers its tasks twice if it is reloaded, or is both run as a script and imported.
         if (other := self.tasks.get(task.name)) and not _is_same_definition(other.function, task.function):
             raise invalid_field("name", task.name, "a name that no other task has")
+        self._share_settings(task)
         self.tasks[task.name] = task
         self.senders[task.name] = task
-        self.client.task_options.setdefault(task.queue, {})[task.name] = declarable(task._options)
+        self.client.task_options.setdefault(task.queue, {})[task.name] = (
+            declarable(task._options) | task._rules.cost.declared
+        )
+
+    def _share_settings(self, task: Task[..., Any, Any]) -> None:
+        """A limit and a breaker apply to the whole queue, so one task must not impose them on another."""
+        queue = task.queue
+        declared = self.client.queue_options.get(queue, {})
+        shared = self.shared_settings.get(queue, {})
+        has_others = any(name != task.name for name in self.client.task_options.get(queue, ()))
+        added = {}
+        for option in ServiceSettings.__annotations__:
+            current = declared.get(option)
+            is_inherited = option in declared and option not in shared
+            wanted = task._queue_settings.get(option, current if is_inherited else None)
+            if wanted == current or (wanted in (None, False) and current in (None, False)):
+                continue
+            if has_others or is_inherited or queue == "default":
+                expected = (
+                    f"{current!r}, because it applies to every task of the queue {queue}: give {task.name} its own "
+                    f"queue=, or set it for all with app.declare_queue({queue!r}, {option}=...) above them"
+                )
+                raise invalid_field(option, wanted, expected)
+            added[option] = wanted
+        remedy = f"pass queue= and limit=, or put app.declare_queue({queue!r}, limit=...) above the task"
+        task._rules.cost.require_limit(declared | added, remedy)
+        if added:
+            self.shared_settings[queue] = shared | added
+            self.client.queue_options[queue] = declared | added
 
     def add_queue_task(self, task: QueueTask[..., Any, Any]) -> None:
         other = self.queue_tasks.get(task.name)
         if task.name in self.queues and not (other and _is_same_definition(other.function, task.function)):
             raise invalid_field("name", task.name, "the name of a queue without another task or a handler")
+        task._rules.cost.require_limit(self.client.queue_options.get(task.name, {}) | task._declared, "pass limit= too")
         self.queue_tasks[task.name] = task
         self.senders[f"queue task {task.name}"] = task
         self.client.queue_task_options[task.name] = task._declared
@@ -167,7 +208,7 @@ class Registry:
         applied = list(dict.fromkeys([*(name for name in also if name in own or client.queue_options[name]), *worked]))
         for name in applied:
             queues[name] = self._declaration(name, tasks, is_own=name in own)
-        return {"queues": queues, "applied": applied}
+        return {"queues": queues, "applied": applied, "limits": client.limits}
 
     def _declaration(self, queue: str, tasks: dict[str, dict[str, Wire]], *, is_own: bool) -> QueueDeclaration:
         client = self.client

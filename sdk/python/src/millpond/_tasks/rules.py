@@ -6,9 +6,10 @@ from typing import Any, TypeAlias
 
 from .._codec import Coder
 from .._errors import CodecError, RetryAfterError, TaskTimeout, TerminalError, chosen_outcome, invalid_field
-from .._options import JobOptions, SendOptions
+from .._options import SendOptions, ServiceSettings
 from .._wire.json import encode
 from .._wire.typed import Types, signature_of
+from .cost import TaskCost
 
 ExceptionTypes: TypeAlias = type[BaseException] | Sequence[type[BaseException]]
 
@@ -28,11 +29,19 @@ class TaskOptions(SendOptions, total=False):
     """The only signals of the task, each with the type of its data, or None for any JSON. Default: any signal."""
     log_failures: bool
     """Whether the exception of each failed attempt is logged. Default: true."""
+    cost: Callable[..., float]
+    """Returns a job's cost from the task's arguments. The sender calls it, and rounds up. Default: `default_cost`."""
+    default_cost: int
+    """The cost of a job that is sent without one, as by name. Default: the queue's, or 1."""
+
+
+class SharedQueueTaskOptions(TaskOptions, ServiceSettings):
+    """The options of `@app.task`."""
 
 
 def take_rule_options(options: Any) -> dict[str, Any]:
     """Removes and returns the options that are not job options."""
-    names = (name for name in TaskOptions.__annotations__ if name not in JobOptions.__annotations__)
+    names = (name for name in TaskOptions.__annotations__ if name not in SendOptions.__annotations__)
     return {name: options.pop(name) for name in names if name in options}
 
 
@@ -52,6 +61,8 @@ class TaskRules:
         signals: Mapping[str, object] | None = None,
         log_failures: bool = True,
         timeout: float | None = None,
+        cost: Callable[..., float] | None = None,
+        default_cost: int | None = None,
     ) -> None:
         if not isinstance(log_failures, bool):
             raise invalid_field("log_failures", log_failures, "True or False")
@@ -63,6 +74,7 @@ class TaskRules:
         self.is_batch = is_batch
         """Whether one call takes several jobs, as in a batch handler."""
         self.types = Types(function, typed, skipped, normalize, signals, is_bare)
+        self.cost = TaskCost(cost, default_cost, self.types)
         # A decorator can supply arguments itself, so only its own signature says which calls are valid.
         self._accepted = signature_of(function, follow_wrapped=False)
         self.has_exact_signature = _has_exact_signature(function)

@@ -123,6 +123,9 @@ class Types:
     ) -> tuple[list[Any], dict[str, Any]]:
         return self._convert_all(load, task, args, kwargs) if self._annotations else (args, kwargs)
 
+    def bind(self, args: Sequence[object], kwargs: Mapping[str, object]) -> inspect.BoundArguments:
+        return self._signature.bind(*args, **kwargs)
+
     def dump_result(self, value: object) -> object:
         return self._dump(_RESULT, "its result", value)
 
@@ -132,7 +135,7 @@ class Types:
     def _check_positions(self, task: str, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
         """If a decorator supplies an argument, the position of another does not tell its annotation."""
         try:
-            self._signature.bind(*args, **kwargs)
+            self.bind(args, kwargs)
         except TypeError as error:
             raise TypeError(f"{task}: {error}; if a decorator supplies it, pass the others by keyword") from None
 

@@ -68,7 +68,7 @@ class Announcer:
     async def _event_name(self, lease: Lease, was_stored: bool) -> EventName | None:
         if lease.verb == "release" or not (was_stored or lease.uncertain):
             return None
-        if was_stored and lease.verb != "fail":
+        if was_stored and (lease.verb != "fail" or lease.is_refunded):
             return EVENTS_OF[lease.verb][0]
         try:
             job = await self._link.persist(lambda: self._link.get(f"/jobQueues/{lease.queue}/jobs/{lease.job['id']}"))

@@ -62,6 +62,9 @@ class Fetcher:
         # Decided before a busy queue takes the free slots, or the other queues would never be watched.
         wanted = {source for source in idle if free > 0 and not source.is_ready and not completions[source.name]}
         self._watcher.cover(self.sources, wanted, free)
+        if self._leases.is_storing_hold:
+            # A fetch could overtake it, also from another queue with the same limit.
+            free = 0
         for source in idle:
             completed = completions[source.name]
             is_due = free > 0 and (source.is_ready or completed) and now() >= source.retry_at

@@ -6,7 +6,7 @@ import asyncio
 import itertools
 import math
 from collections import defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from .._clock import now
 from .._context import describe
@@ -15,6 +15,7 @@ from .._http.connection import JOBS_PER_REQUEST, RETRY_INTERVAL, TRY_TIMEOUT, is
 from .._options import parse_duration
 from .._records import Wire
 from .._tasks.execution import Settlement, failure, settle_request
+from .._tasks.holds import hold_request, warn_of_refused_hold
 from .link import Link
 from .reporter import Reporter
 from .settings import logger
@@ -74,6 +75,8 @@ class Lease:
         self.completion: Wire | None = None
         """The fields of the completion in its task's own transaction, which may yet commit or roll back."""
         self.is_committed = False
+        self.is_refunded = False
+        """Whether its failure has used no retry, because a circuit breaker is open."""
         self.locked_count = 0
         """How often that transaction's lock has kept its settlement from being stored."""
 
@@ -113,6 +116,12 @@ class Leases:
         self._wake = wake
         self._waiting: dict[tuple[str, str], deque[Lease]] = {}
         self._cancelled_early: dict[tuple[str, str, str], bool] = {}
+        self._holds: dict[str, asyncio.Event] = {}
+        """By request, the end of each hold that is being stored."""
+
+    @property
+    def is_storing_hold(self) -> bool:
+        return bool(self._holds)
 
     def add(self, jobs: list[Wire], fetched_at: float) -> list[Lease]:
         # A job that is delivered again has lost its earlier lease. A heartbeat's response has only IDs, so it could not
@@ -165,8 +174,9 @@ class Leases:
             return
         lease.is_open = False
         lease.verb, lease.entry, lease.size = settlement.verb, lease.fence | settlement.fields, size
-        if lease.reporter or settlement.hold_queue:
-            self._link.spawn(self._prepare_and_send(lease, settlement))
+        hold = self._store_hold(lease.job, settlement)
+        if lease.reporter or hold:
+            self._link.spawn(self._prepare_and_send(lease, hold))
         elif settlement.verb == "complete":
             self.completions[lease.queue].append(lease)
             self._wake()
@@ -181,10 +191,13 @@ class Leases:
             self._link.spawn(self._send_waiting(*key))
         self._waiting[key] += leases
 
-    def finish(self, leases: list[Lease], stored_ids: list[str]) -> None:
+    def finish(self, leases: list[Lease], stored_ids: list[str], refunded_ids: Sequence[str] = ()) -> None:
         stored = set(stored_ids)
         for lease in leases:
             was_stored = lease.job["id"] in stored
+            if lease.job["id"] in refunded_ids:
+                lease.is_refunded = True
+                logger.info("%s runs again without using a retry: its circuit breaker is open", describe(lease.job))
             if was_stored and lease.completion is not None:
                 logger.warning(
                     "%s did not commit the transaction of its complete(), so those writes are not stored",
@@ -277,16 +290,31 @@ class Leases:
         self.stopping.remove(lease)
         self._wake()
 
-    async def _prepare_and_send(self, lease: Lease, settlement: Settlement) -> None:
-        if settlement.hold_queue:
-            hold = {"delay": settlement.fields["delay"]}
+    def _store_hold(self, job: Wire, settlement: Settlement) -> asyncio.Event | None:
+        """Equal holds share a request, because a batch handler's snooze applies to each of its jobs."""
+        if (request := hold_request(job, settlement)) is None:
+            return None
+        key = repr(request)
+
+        async def store() -> None:
             try:
-                await self._link.persist(lambda: self._link.post(f"/jobQueues/{lease.queue}:hold", hold))
+                await self._link.persist(lambda: self._link.post(*request))
             except MillpondError as error:
-                logger.error("cannot hold the queue %s: %s", lease.queue, error)
+                warn_of_refused_hold(job, settlement, error)
+            self._holds.pop(key).set()
+            self._wake()
+
+        if key not in self._holds:
+            self._holds[key] = asyncio.Event()
+            self._link.spawn(store())
+        return self._holds[key]
+
+    async def _prepare_and_send(self, lease: Lease, hold: asyncio.Event | None) -> None:
+        if hold:
+            await hold.wait()
         if lease.reporter:
             await lease.reporter.flush()
-        self.send(settlement.verb, [lease])
+        self.send(lease.verb, [lease])
 
     async def _send_waiting(self, queue: str, verb: str) -> None:
         while batch := take_batch(self._waiting[queue, verb]):
@@ -298,7 +326,8 @@ class Leases:
 
         async def send() -> None:
             try:
-                self.finish(leases, (await self._link.post(path, body))["ids"])
+                response = await self._link.post(path, body)
+                self.finish(leases, response["ids"], response.get("refunded_ids", ()))
             except MillpondError as error:
                 for lease in leases:
                     lease.uncertain |= error.effect == "unknown" and is_worker_outage(error)

@@ -48,13 +48,14 @@ from ._api import (
     task_backends,
 )
 from ._results import find_task, task_error, task_result, update
+from ._signals import announce_end, announce_failure
 from ._task import MillpondTask, defined_tasks, options_of, rules_of
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
 _CLIENT_OPTIONS = set(inspect.signature(Millpond).parameters)
-_OWN_OPTIONS = {"database_alias", "enqueue_on_commit", "imports", "queue_options"}
+_OWN_OPTIONS = {"database_alias", "enqueue_on_commit", "imports", "limits", "queue_options"}
 _KEYWORDS = {"NAME": "dbname", "USER": "user", "PASSWORD": "password", "HOST": "host", "PORT": "port"}
 # The OPTIONS of a database that configure Django or psycopg, not libpq.
 _DRIVER_OPTIONS = {
@@ -211,6 +212,8 @@ class MillpondBackend(BaseTaskBackend):
 
     def _create_app(self, options: dict[str, Any]) -> Millpond:
         app = Millpond(**options)
+        for name, limit in self.options.get("limits", {}).items():
+            app.limit(name, **limit)
         for queue in self.queues:
             app.declare_queue(queue, **self.options.get("queue_options", {}).get(queue, {}))
             app.handler(queue)(self._run)
@@ -230,7 +233,8 @@ class MillpondBackend(BaseTaskBackend):
         return app
 
     def _prepare(self, task: Task[..., Any], args: tuple[object, ...], kwargs: dict[str, object]) -> PreparedJob[Any]:
-        types = rules_of(task, self.options).types
+        rules = rules_of(task, self.options)
+        types = rules.types
         try:
             payload = types.payload(task.module_path, args, kwargs)
         except MillpondError as error:
@@ -238,7 +242,9 @@ class MillpondBackend(BaseTaskBackend):
         start_at = task.run_after
         if start_at and timezone.is_naive(start_at):
             start_at = timezone.make_aware(start_at)
-        fields = self._job_options(task) | given(priority=int(task.priority), start_at=start_at) | {"data": payload}
+        is_declared = defined_tasks.get(task.module_path, task).queue_name == task.queue_name
+        options = rules.cost.added_to(self._job_options(task), payload, is_declared=is_declared)
+        fields = options | given(priority=int(task.priority), start_at=start_at) | {"data": payload}
         self.app._client.shared_keys.note_job(task.queue_name, task.module_path, fields.get("dedup_key"))
         return PreparedJob(task.queue_name, fields, types if types.serves_handles else None, task.module_path)
 
@@ -255,7 +261,7 @@ class MillpondBackend(BaseTaskBackend):
         for name, task in defined_tasks.copy().items():
             if task.backend == self.alias:
                 options = declarable(self._job_options(task)) | given(priority=int(task.priority) or None)
-                queues.setdefault(task.queue_name, {})[name] = options
+                queues.setdefault(task.queue_name, {})[name] = options | rules_of(task, self.options).cost.declared
         return queues
 
     def _run(self, job: Job) -> object:
@@ -284,20 +290,11 @@ class MillpondBackend(BaseTaskBackend):
                 raise
             stored = stored_error(error)
             result.errors.append(task_error(stored["name"], stored["stack"]))
-            if not current_job()._is_retried_after(error):
-                update(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
-            else:
-                update(result, status=TaskResultStatus.READY)
-            self._announce_end(result)
+            announce_failure(type(self), result, error)
             raise
         update(result, _return_value=value, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
-        self._announce_end(result)
+        announce_end(type(self), result)
         return value
-
-    def _announce_end(self, result: TaskResult[..., Any]) -> None:
-        # The outcome of an interrupted attempt is not stored.
-        if not current_job().cancelled:
-            signals.task_finished.send_robust(type(self), task_result=result)
 
 
 class _Savepoints:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar, Unpack, cast
 
 from .._errors import invalid_field
-from .._options import overridden, to_wire
+from .._options import ServiceSettings, overridden, to_wire
 from .._tasks.rules import TaskOptions, TaskRules, take_rule_options
 from ._api import Task, normalize_json, require_backport
 
@@ -57,7 +57,9 @@ class MillpondTask(Task):  # type: ignore[type-arg]
         Task.__init__(self, **fields)
         if is_new:
             # Refuses a bad option at the definition.
-            rules_of(self, self.get_backend().options)
+            backend_options = self.get_backend().options
+            queue_options = backend_options.get("queue_options", {}).get(self.queue_name, {})
+            rules_of(self, backend_options).cost.require_limit(queue_options, _remedy("limit", self.queue_name))
             defined_tasks[self.module_path] = self
 
     def using(self, **options: Any) -> MillpondTask:
@@ -75,7 +77,13 @@ def options_of(task: Task[..., Any]) -> tuple[dict[str, Any], dict[str, Any]]:
     return _job_options(options, task.queue_name), rule_options
 
 
+def _remedy(option: str, queue: str) -> str:
+    return f'put "queue_options": {{"{queue}": {{"{option}": ...}}}} in the OPTIONS of the backend'
+
+
 def _job_options(options: dict[str, Any], queue: str) -> dict[str, Any]:
+    for option in options.keys() & ServiceSettings.__annotations__:
+        raise invalid_field(option, options[option], f"none on a task: {_remedy(option, queue)}")
     on_failure = options.pop("on_failure", None)
     fields = to_wire(options, TaskOptions)
     if on_failure is None:

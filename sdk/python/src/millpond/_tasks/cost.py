@@ -1,0 +1,56 @@
+"""What a task's jobs count against the limit of their queue."""
+
+import math
+from collections.abc import Callable
+from contextlib import suppress
+from decimal import Decimal
+from inspect import Signature, iscoroutinefunction
+from numbers import Real
+from typing import Any
+
+from .._errors import invalid_field
+from .._options import COST_MAX, check_cost, given
+from .._records import Wire
+from .._wire.typed import Types, signature_of
+
+
+class TaskCost:
+    def __init__(self, function: Callable[..., float] | None, default: int | None, types: Types) -> None:
+        if function is not None and (not callable(function) or iscoroutinefunction(function)):
+            expected = "a function of the task's arguments that is not async; a fixed number is default_cost"
+            raise invalid_field("cost", function, expected)
+        self.declared = given(cost=check_cost("default_cost", default))
+        self._function = function
+        self._types = types
+        self._accepted = Signature()
+        # Some built-in functions have no signature.
+        with suppress(ValueError):
+            self._accepted = signature_of(function) if function else self._accepted
+
+    def require_limit(self, queue_options: Wire, remedy: str) -> None:
+        if (self._function or self.declared) and not queue_options.get("limit"):
+            field = "cost" if self._function else "default_cost"
+            raise invalid_field(field, self._function or self.declared["cost"], f"none without a limit: {remedy}")
+
+    def added_to(self, options: Wire, payload: Wire, *, is_declared: bool) -> Wire:
+        """Leaves a declared default to the server, so that queued jobs follow a change and copies do not inherit it."""
+        if "cost" in options:
+            return options
+        if self._function is None:
+            return options if is_declared else options | self.declared
+        args, kwargs = self._arguments(payload)
+        cost: Any = self._function(*args, **kwargs)
+        if isinstance(cost, bool) or not isinstance(cost, Real | Decimal) or not 0 <= float(cost) <= COST_MAX:
+            raise invalid_field("cost", cost, f"a number from 0 to {COST_MAX} from the function of {payload['task']}")
+        return options | {"cost": math.ceil(cost)}
+
+    def _arguments(self, payload: Wire) -> tuple[list[Any], Wire]:
+        """Returns them as the task receives them, with its defaults if the function has parameters for those."""
+        args, kwargs = self._types.arguments(payload["task"], payload["args"], payload["kwargs"], self._types.load)
+        with suppress(TypeError):
+            bound = self._types.bind(args, kwargs)
+            args, kwargs = list(bound.args), bound.kwargs
+            bound.apply_defaults()
+            self._accepted.bind(*bound.args, **bound.kwargs)
+            return list(bound.args), bound.kwargs
+        return args, kwargs

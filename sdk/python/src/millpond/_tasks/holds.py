@@ -1,0 +1,27 @@
+"""The hold that goes with a snooze. If it cannot apply, the job is still snoozed."""
+
+from .._context import describe
+from .._errors import MillpondError
+from .._records import Wire
+from .._warnings import logger
+from .execution import Settlement
+
+
+def hold_request(job: Wire, snooze: Settlement) -> tuple[str, Wire] | None:
+    """Returns the path and body, if there is anything to hold."""
+    if snooze.hold is None:
+        return None
+    body = {"delay": snooze.fields["delay"]}
+    if snooze.hold == "limit":
+        body["limit"] = True
+    elif snooze.hold == "group":
+        if not job.get("group"):
+            logger.warning("cannot hold the group of %s: it has none", describe(job))
+            return None
+        body["group_id"] = job["group"]["id"]
+    return f"/jobQueues/{job['queue']}:hold", body
+
+
+def warn_of_refused_hold(job: Wire, snooze: Settlement, error: MillpondError) -> None:
+    reason = "that needs a newer Millpond server; upgrade it" if error.code == "unknown_field" else error
+    logger.warning("cannot hold the %s of %s: %s", snooze.hold, describe(job), reason)

@@ -1,0 +1,151 @@
+"""While a circuit breaker is open, no job and no step uses a retry, and nothing reports a final failure."""
+
+import asyncio
+import itertools
+import socket
+from pathlib import Path
+
+import httpx2
+import pytest
+import urllib3
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+from simulation import HOUR, Simulation
+from support import WAIT, request
+
+from millpond import current_job
+from millpond._operation import run
+
+
+class Refunding(Simulation):
+    """Refunds the failed tries that `refunds` lists by step and number."""
+
+    def write(self, items):
+        return list(map(self.write_one, items))
+
+    def write_one(self, item):
+        if "error" not in item:
+            return self.journal.write(item)
+        refunds = self.refunds[int(item["name"])]
+        if item["tries"] in refunds and item.get("exhausted"):
+            item = {name: value for name, value in item.items() if name not in ("final", "order")} | {"retry": True}
+        reply = self.journal.write(item)
+        reply["step"]["tries_refunded"] = sum(number <= item["tries"] for number in refunds)
+        return reply
+
+
+@settings(max_examples=30, deadline=None, database=None, suppress_health_check=list(HealthCheck))
+@given(st.lists(st.tuples(st.sets(st.integers(1, 4)), st.sampled_from([0, 0.05, 0.3])), min_size=1, max_size=3))
+def test_parallel_steps_keep_their_retries_and_their_order(branches):
+    tries = [0] * len(branches)
+    orders = []
+
+    async def call(index):
+        tries[index] += 1
+        await asyncio.sleep(branches[index][1])
+        raise ConnectionError
+
+    async def branch(index):
+        try:
+            await current_job().using(retries=1, retry_delay=0.1).astep(str(index), call, index)
+        except ConnectionError:
+            orders[-1].append(index)
+
+    async def task():
+        orders.append([])
+        await asyncio.gather(*map(branch, range(len(branches))))
+        await current_job().asleep_for("replay", 1)
+
+    simulation = Refunding(task)
+    simulation.refunds = [refunds for refunds, _ in branches]
+    simulation.result()
+    assert tries == [sorted({*range(1, 7)} - refunds)[1] for refunds in simulation.refunds]
+    assert all(later[: len(earlier)] == earlier for earlier, later in itertools.pairwise(orders))
+    assert simulation.job["retry_count"] == 0
+
+
+def test_a_step_survives_its_last_try(local, millpond_server, drain):
+    def call():
+        if is_down:
+            raise ConnectionError("refused")
+
+    @local.queue_task
+    def ask():
+        current_job().using(retries=1, retry_delay=HOUR).step("call", call)
+
+    is_down = True
+    last = ask.enqueue()
+    drain()
+    local.job_queue("ask").ensure(circuit_breaker={"failures": 2, "max_open": HOUR})
+    ask.enqueue()
+    drain()
+    run(local._client.connection.request("POST", f"{last._path}:wake", {"name": "call"}))
+    drain()
+    [step] = last.steps()
+    assert (step.state, step.tries, step.tries_refunded, step.final) == ("pending", 2, 1, False)
+    [breaker] = local.job_queue("ask").get().breakers
+    assert (breaker.state, breaker.group_id) == ("open", None)
+    assert "refused" in breaker.error
+    is_down = False
+    millpond_server.run_deferred()
+    assert local.job_queue("ask").get().breakers == ()
+    assert [(job.state, job.retry_count) for job in drain()] == [("completed", 0)] * 2
+
+
+@pytest.mark.parametrize("step_delay", [0, None])
+def test_step_retries_without_a_delay_are_refunded_too(local, drain, step_delay):
+    outcomes = iter(["down", "down", "1"])
+
+    @local.queue_task(circuit_breaker={"failures": 2}, retry_delay=0, retry_backoff=False)
+    def ask(delay):
+        current_job().using(retries=1, retry_delay=delay).step("call", lambda: int(next(outcomes)))
+
+    ask.enqueue(HOUR)
+    second = ask.enqueue(step_delay)
+    drain()
+    assert [step.tries_refunded for step in second.steps()] == [1]
+
+
+def test_the_connection_errors_of_each_client_open_it_whatever_the_url(local, drain):
+    clients = {
+        "urllib": request,
+        # Requests passes on the message of urllib3.
+        "urllib3": lambda url: urllib3.request("GET", url, retries=0),
+        "httpx": lambda url: httpx2.get(url, trust_env=False, verify=False),
+    }
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        for name, get in clients.items():
+            task = local.queue_task(name, circuit_breaker={"failures": 3}, retry_delay=HOUR)(get)
+            for path in ("users/ada", "search?q=blue", "files/" + "long-name/" * 20):
+                task.enqueue(f"http://127.0.0.1:{closed.getsockname()[1]}/{path}")
+        drain()
+    assert {queue.name for queue in local.job_queues() if queue.breakers} == {*clients}
+
+
+TASKS = """
+from millpond import Millpond, RetryAfterError
+
+app = Millpond()
+app.on("retried", lambda event: print("event: retried", flush=True))
+app.on("failed", lambda event: print("event: failed", flush=True))
+
+@app.queue_task(circuit_breaker={"failures": 2})
+async def ask():
+    raise RetryAfterError("unavailable", delay=3600)
+"""
+
+
+def test_a_worker_reports_a_refunded_last_attempt_as_a_retry(app, proxy, worker):
+    Path("tasks.py").write_text(TASKS)
+    queue = app.job_queue("ask")
+    last = queue.send(retry_limit=1)
+    queue.fail(queue.fetch(), delay=0)
+    first = queue.send(retry_limit=0, priority=1)
+    # The stored job can already show the end of a later run, so the event must not depend on it.
+    proxy.before = lambda path, _: (404, b'{"code": "job_not_found"}') if path.endswith(last.id) else None
+    process = worker("--drain", "--concurrency", "1", MILLPOND_URL=proxy.url)
+    assert process.wait(WAIT) == 0
+    assert [line for line in process.output().splitlines() if "event:" in line] == ["event: failed", "event: retried"]
+    assert f"{last.id} in ask runs again without using a retry" in process.output()
+    assert (first.get().state, last.get().state) == ("failed", "retry")
