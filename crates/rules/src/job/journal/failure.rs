@@ -82,7 +82,7 @@ impl Transaction<'_> {
             return;
         };
         // This is how a worker shows the error of a step without retries. It counts if it then fails the job.
-        let is_only_shown = run.superseded && new.replay.is_some();
+        let is_only_shown = run.superseded && delay.is_some() && new.replay.is_some();
         if is_only_shown || !job.can_suspend() {
             return;
         }

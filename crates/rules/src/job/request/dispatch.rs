@@ -73,9 +73,7 @@ impl Core {
             C::PutLimit(name, settings) => self.put_limit(name, *settings, stamp),
             C::PutSchedule(queue, spec) => self.put_schedule(queue, spec, stamp),
             C::Redrive(queue, redrive) => transact(&|txn| txn.redrive(queue, redrive)),
-            C::Related(name, job, side, page) => {
-                transact(&|txn| txn.related(name, *job, *side, page.as_ref()))
-            }
+            C::Related(name, id, side, at) => transact(&|txn| txn.related(name, *id, *side, at.as_ref())),
             C::Report(queue, report) => transact(&|txn| txn.report(queue, report)),
             C::Samples(name, from, to, limit) => transact(&|txn| txn.samples(name, *from, *to, *limit)),
             C::Search(search) => self.search(id, search, stamp),

@@ -50,6 +50,10 @@ impl Transaction<'_> {
 
     /// Returns whether a job that nothing else holds back has to wait. It then claims room, or is set aside.
     pub(in crate::job) fn stops_at_gate(&mut self, job: &Job, leased: &Job) -> Step<bool> {
+        // A breaker looks for probes behind the heads of lanes. Setting one aside again would repeat the fetch forever.
+        if job.aside().is_some_and(Aside::is_unlisted) {
+            return Ok(true);
+        }
         if let Some((_, aside)) = self.barrier(&job.queue, job)? {
             return self.set_aside(job, aside).map(|_| true);
         }
