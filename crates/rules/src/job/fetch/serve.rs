@@ -98,7 +98,7 @@ impl Core {
                     continue;
                 }
             }
-            if deadline <= stamp.now && !self.has_due_jobs(number, deadline) {
+            if deadline <= stamp.now && !self.has_due_jobs(number, deadline) && !self.has_limit_work(number) {
                 self.answer_fetch(number, id, Outcome::Job(JobOutcome::Fetched(Vec::new())));
             }
             unserved = Some(command);
@@ -154,7 +154,6 @@ impl Core {
             || self.defer_leases
             || self.sweeps.is_voiding(number)
             || self.tasks.has(Task::Rates(number))
-            || self.has_limit_work(number)
             || queue.first_due(true).is_some_and(|due| due <= self.elapsed_to(now))
     }
 }
