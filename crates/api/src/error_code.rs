@@ -71,6 +71,7 @@ error_codes! {
     KeyLimit "key_limit" 429 final "too many access keys",
     KeyNotFound "key_not_found" 404 final "access key does not exist",
     LeaseStale "lease_stale" 409 final "lease is no longer held",
+    LimitNotFound "limit_not_found" 404 final "limit does not exist",
     MalformedJson "malformed_json" 400 final "body is not valid json",
     MessageDelayed "message_delayed" 409 final "message is not visible yet",
     MessageLimit "message_limit" 429 retry "environment holds too many messages",

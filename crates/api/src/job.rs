@@ -3,6 +3,7 @@
 pub mod batch;
 pub mod call;
 pub mod declaration;
+pub mod limit;
 mod schedule;
 mod search;
 pub mod step;
@@ -85,6 +86,7 @@ const OPTIONS: &[Field] = &[
         "Replaces the `task` in that copy's payload. With it, `on_failure` can be the same queue.",
     ),
     optional("rerun_lost", Boolean, "A missed heartbeat reruns the job without using an attempt."),
+    limit::COST,
 ];
 
 const GROUP: Shape = Object(&[&[
@@ -133,16 +135,6 @@ const AT_SEND: &[Field] = &[
 
 pub(crate) const JOB: Shape = Object(&[EDITABLE, AT_SEND, OPTIONS]);
 
-const RATE_LIMIT: Shape = Object(&[&[
-    required("max", Integer(1, 1_000_000), "The most jobs that start in any window."),
-    required("per", Duration(1, 31 * DAY), "The length of the window."),
-    optional(
-        "count_resumes",
-        Boolean,
-        "Whether the limit applies to a job that resumes between its steps. Default: true.",
-    ),
-]]);
-
 const QUEUE: &[Field] = &[
     optional("fair", Boolean, "Serves the groups of a standard queue in turn. An update cannot change it."),
     clearable(
@@ -151,8 +143,14 @@ const QUEUE: &[Field] = &[
         "The jobs that a group of a fair queue starts per turn, by tier. Default: 1. Null clears them.",
     ),
     clearable("concurrency_max", Integer(1, LEASED_MAX), "The most active jobs. Null clears it."),
-    clearable("rate_limit", RATE_LIMIT, "The limit on the starts of all jobs. Null clears it."),
-    clearable("group_rate_limit", RATE_LIMIT, "The limit on the starts of each group. Null clears it."),
+    clearable("rate_limit", limit::RATE_LIMIT, "The limit on the starts of all jobs. Null clears it."),
+    clearable(
+        "group_rate_limit",
+        limit::RATE_LIMIT,
+        "The limit on the starts of each group. Null clears it.",
+    ),
+    clearable("limit", QueueId, "The named limit that its jobs share with other queues. Null clears it."),
+    limit::CIRCUIT_BREAKER,
     optional(
         "warning_size",
         Integer(0, COUNT_MAX),
@@ -173,13 +171,6 @@ pub const CREATE_QUEUE: Shape = Object(&[&[POLICY], OPTIONS, QUEUE, &[ANNOTATION
 
 /// Updates a job queue.
 pub const UPDATE_QUEUE: Shape = Object(&[OPTIONS, QUEUE, &[ANNOTATIONS, RESET]]);
-
-/// `:hold`.
-pub const HOLD: Shape = Object(&[&[
-    optional("delay", Duration(0, 14 * DAY), "Starts no job for this long. Give exactly one field."),
-    optional("until", Time, "Starts no job before this time, at most 14 days ahead."),
-    optional("clear", Boolean, "Ends the hold."),
-]]);
 
 /// `:send`.
 pub const SEND: Shape = Object(&[&[
@@ -446,12 +437,13 @@ pub const SUPERVISE: Shape = Object(&[&[
 ]]);
 
 /// Every body, by the name of its OpenAPI component.
-pub const BODIES: [(&str, Shape); 35] = [
+pub const BODIES: [(&str, Shape); 38] = [
     ("JobBatchAddInput", batch::ADD),
     ("JobBatchInput", batch::CREATE),
     ("JobBatchRetryInput", batch::RETRY),
     ("JobCancelInput", CANCEL),
     ("JobChangeAllInput", CHANGE_ALL),
+    ("JobCloseBreakerInput", limit::CLOSE_BREAKER),
     ("JobCombineInput", COMBINE),
     ("JobCommitInput", COMMIT),
     ("JobCompleteInput", COMPLETE),
@@ -462,7 +454,7 @@ pub const BODIES: [(&str, Shape); 35] = [
     ("JobFindInput", FIND),
     ("JobFlowInput", FLOW),
     ("JobFollowInput", stream::FOLLOW),
-    ("JobHoldInput", HOLD),
+    ("JobHoldInput", limit::HOLD_QUEUE),
     ("JobPublishInput", PUBLISH),
     ("JobPurgeInput", PURGE),
     ("JobQueueInput", CREATE_QUEUE),
@@ -482,4 +474,6 @@ pub const BODIES: [(&str, Shape); 35] = [
     ("JobUnscheduleInput", UNSCHEDULE),
     ("JobUpdateInput", UPDATE),
     ("JobWakeInput", step::WAKE),
+    ("LimitHoldInput", limit::HOLD),
+    ("LimitInput", limit::SET),
 ];

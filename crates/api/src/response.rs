@@ -9,6 +9,7 @@ mod declaration;
 mod demand;
 mod flow;
 mod job;
+mod limit;
 mod queue;
 mod region;
 mod result;
@@ -33,6 +34,7 @@ pub use flow::{FlowMember, JobFlow, JobFlowList, JobFlowStatus, JobFlowSummary, 
 pub use job::{
     Attempt, Fetched, FetchedJob, Job, JobCounts, JobList, JobName, JobSource, JobsFetched, LogLine,
 };
+pub use limit::{Breaker, CircuitBreaker, HeldGroup, Limit, LimitGroup, LimitList};
 pub use queue::{
     BlockedKeyList, JobGroupList, JobGroupStatus, JobQueue, JobQueueList, JobQueueSpec, JobQueueStatus,
     JobRateLimit, JobSubscription,

@@ -39,16 +39,20 @@ pub enum Shape {
     Object(&'static [&'static [Field]]),
     /// The id of a plain queue.
     PlainQueueId,
-    /// The name of a job queue.
+    /// The name of a job queue or a limit.
     QueueId,
     /// A 32-bit signed integer.
     Signed,
+    /// An [`Self::Object`], or `true` for one without fields. `false` clears the value, as null does.
+    Switch(&'static [&'static [Field]]),
     /// A string whose length in bytes is in this inclusive range.
     Text(usize, usize),
     /// An RFC 3339 time.
     Time,
     /// A UUID.
     Uuid,
+    /// As [`Self::Integer`], for a range beyond 32 bits.
+    WideInteger(i64, i64),
     /// One of these words.
     Word(&'static [&'static str]),
 }
@@ -199,15 +203,7 @@ impl Shape {
         Ok(match *self {
             Self::Body => Parsed::Json(node.text()),
             Self::Boolean => Parsed::Boolean(node.boolean()?),
-            Self::Counter | Self::Natural => {
-                let least = i64::from(*self == Self::Counter);
-                let value = node.text().parse().ok().filter(|value| (least..=COUNTER_MAX).contains(value));
-                Parsed::Number(
-                    value.ok_or_else(|| {
-                        refuse(Fault::new(format!("an integer from {least} to {COUNTER_MAX}")))
-                    })?,
-                )
-            }
+            Self::Counter => read_wide_integer(1, COUNTER_MAX, node)?,
             Self::Duration(least, most) => {
                 let millis =
                     node.duration(Duration::from_secs(least)..=Duration::from_secs(most))?.as_millis();
@@ -228,6 +224,7 @@ impl Shape {
                 let read = |(name, own): (&str, Node<'_, 'a>)| Ok((name.to_owned(), member.read(&own)?));
                 Parsed::Map(node.map(most)?.rest().map(read).collect::<Result<_, InputError>>()?)
             }
+            Self::Natural => read_wide_integer(0, COUNTER_MAX, node)?,
             Self::Object(tables) => read_object(tables, node)?,
             Self::PlainQueueId | Self::QueueId => {
                 let (id, is_plain) = (node.string()?, matches!(self, Self::PlainQueueId));
@@ -235,9 +232,16 @@ impl Shape {
                 Parsed::Text(id.into_owned())
             }
             Self::Signed => Parsed::Number(node.signed()?.into()),
+            Self::Switch(tables) => match node.text() {
+                "true" => Parsed::Object(Vec::new(), tables),
+                "false" => Parsed::Null,
+                text if text.starts_with('{') => read_object(tables, node)?,
+                _ => return Err(refuse(Fault::new("true, false or an object"))),
+            },
             Self::Text(least, most) => Parsed::Text(node.string_of(least..=most)?),
             Self::Time => Parsed::Number(node.time()?),
             Self::Uuid => Parsed::Uuid(parse_uuid(&node.string()?).map_err(refuse)?),
+            Self::WideInteger(least, most) => read_wide_integer(least, most, node)?,
             Self::Word(words) => {
                 let words: Vec<_> = words.iter().map(|word| (*word, *word)).collect();
                 Parsed::Text(node.word(&words)?.to_owned())
@@ -265,9 +269,15 @@ impl Shape {
             Self::PlainQueueId => json_schema::id(),
             Self::QueueId => json_schema::job_queue_id(),
             Self::Signed => json_schema::integer(i32::MIN..=i32::MAX),
+            Self::Switch(tables) => {
+                let mut schema = object_schema(tables);
+                schema["type"] = json!(["object", "boolean"]);
+                schema
+            }
             Self::Text(least, most) => json_schema::text(least..=most),
             Self::Time => json_schema::time(),
             Self::Uuid => json_schema::uuid(),
+            Self::WideInteger(least, most) => json_schema::integer(least..=most),
             Self::Word(words) => json_schema::words(words.iter().copied()),
         }
     }
@@ -275,6 +285,12 @@ impl Shape {
 
 fn fields(tables: &'static [&'static [Field]]) -> impl Iterator<Item = &'static Field> {
     tables.iter().copied().flatten()
+}
+
+fn read_wide_integer<'a>(least: i64, most: i64, node: &Node<'_, 'a>) -> Result<Parsed<'a>, InputError> {
+    let value = node.text().parse().ok().filter(|value| (least..=most).contains(value));
+    let refusal = || node.refuse(Fault::beyond(most, format!("an integer from {least} to {most}")));
+    value.map(Parsed::Number).ok_or_else(refusal)
 }
 
 fn read_object<'a>(

@@ -23,8 +23,8 @@ fn codes(code: ErrorCode) -> (&'static str, &'static str) {
             ("PERMISSION_DENIED", "PERMISSION_DENIED")
         }
         DeploymentNotFound | EnvironmentNotFound | EventNotFound | GroupNotFound | JobNotFound
-        | KeyNotFound | MessageNotFound | PartitionNotFound | QueueNotFound | SubscriptionNotFound
-        | TopicNotFound | TriggerNotFound | ValueNotFound | VersionNotFound => {
+        | KeyNotFound | LimitNotFound | MessageNotFound | PartitionNotFound | QueueNotFound
+        | SubscriptionNotFound | TopicNotFound | TriggerNotFound | ValueNotFound | VersionNotFound => {
             ("RESOURCE_NOT_FOUND", "NOT_FOUND")
         }
         NotFound => ("NOT_FOUND", "NOT_FOUND"),

@@ -87,6 +87,11 @@ words! {
 }
 
 words! {
+    /// The state of a circuit breaker. `expired`: it was open for `max_open`, so failures use retries again.
+    BreakerState { Open = "open", Recovering = "recovering", Expired = "expired" }
+}
+
+words! {
     /// The state of a batch.
     JobBatchState { Open = "open", Running = "running", Finished = "finished", Cancelled = "cancelled" }
 }

@@ -17,11 +17,11 @@ use statistics::Sample;
 
 pub use millpond_rules::job::limits;
 pub use millpond_rules::job::{
-    Fetch, Find, FlowJob, GroupLimit, JobAction, JobCounts, JobGroup, JobId, JobOptions, JobQueueChange,
-    JobQueueRow, JobQueueView, JobSettings, JobState, JobStep, JobTarget, JobWhy, Matching, NewJob,
-    NewSchedule, Occurrence, OccurrenceOutcome, OnParentFailure, Policy, RateLimit, Redrive, Redriven,
-    Refusal, RefusalReason, Relation, ScheduleRow, Selection, SentJob, SettleJobs, Source, Span, StartTime,
-    Supervise, UpdateJobs,
+    CircuitBreaker, Fetch, Find, FlowJob, GroupLimit, JobAction, JobCounts, JobGroup, JobId, JobOptions,
+    JobQueueChange, JobQueueRow, JobQueueView, JobSettings, JobState, JobStep, JobTarget, JobWhy, Matching,
+    NewJob, NewSchedule, Occurrence, OccurrenceOutcome, OnParentFailure, Policy, RateLimit, Redrive,
+    Redriven, Refusal, RefusalReason, Relation, ScheduleRow, Selection, SentJob, SettleJobs, Source, Span,
+    StartTime, Supervise, UpdateJobs,
 };
 
 /// The samples of a queue.
@@ -347,6 +347,7 @@ impl From<inner::JobOutcome> for JobOutcome {
             inner::JobOutcome::Queue(own) => Self::Queue(own),
             inner::JobOutcome::Queues(own) => Self::Queues(own),
             inner::JobOutcome::Redriven(own) => Self::Redriven(own),
+            inner::JobOutcome::Refunded(affected, _) => Self::Affected(affected, None),
             inner::JobOutcome::Members(members) => {
                 Self::Related(members.jobs.into_iter().map(|job| (job.queue, job.row.id)).collect())
             }
@@ -360,6 +361,7 @@ impl From<inner::JobOutcome> for JobOutcome {
             | inner::JobOutcome::Flows(_)
             | inner::JobOutcome::Followed(_)
             | inner::JobOutcome::Groups(_)
+            | inner::JobOutcome::Limits(_)
             | inner::JobOutcome::Searched(_)
             | inner::JobOutcome::Signalled(_)
             | inner::JobOutcome::Steps(_)

@@ -7,6 +7,7 @@
 //! | `http` | request and connection counters |
 //! | `queues` | queue statistics, collected on each scrape |
 //! | `details` | groups, job queues and schedules, collected on each scrape |
+//! | `limits` | named limits, collected with the details |
 //! | `pushes` | push statistics by trigger |
 //! | `process` | process statistics |
 //!
@@ -15,6 +16,7 @@
 
 mod details;
 pub(crate) mod http;
+mod limits;
 mod names;
 mod process;
 mod pushes;

@@ -53,6 +53,7 @@ pub fn document() -> Value {
             { "name": "subscriptions", "description": "Route a topic's events into queues." },
             { "name": "job queues", "description": "Manage job queues, their schedules and subscriptions." },
             { "name": "jobs", "description": "Send, fetch, settle and inspect jobs." },
+            { "name": "limits", "description": "Rate limits that job queues share." },
             { "name": "workers", "description": "Wait for jobs without leasing them, and list the workers." },
             { "name": "app", "description": "Deploy a Workers-style app and deliver its batches." },
             { "name": "alerts", "description": "Mail and webhooks about failures and backlogs." },

@@ -74,6 +74,9 @@ pub struct Grant {
     /// Its queues, each a name or a prefix and `*`. Empty if it is not limited.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub queues: Vec<String>,
+    /// The patterns of the named limits that it may use, if it has `queues`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub limits: Vec<String>,
     /// A sender's optional rights.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub allow: Vec<Allowance>,
@@ -89,8 +92,12 @@ impl Grant {
         object.check_filters(&["queues"])?;
         let role = object.optional("role", |node| node.word(&Role::ALL))?;
         let queues = object.optional("queues", |node| match role {
-            Some(_) => node.list(1..=KEY_QUEUES_MAX)?.map(|item| pattern(&item)).collect(),
+            Some(_) => node.list(1..=KEY_QUEUES_MAX)?.map(|item| pattern(&item, "queue")).collect(),
             None => Err(node.refuse(Fault::new("none unless the key has a role"))),
+        })?;
+        let limits = object.optional("limits", |node| match queues {
+            Some(_) => node.list(0..=KEY_QUEUES_MAX)?.map(|item| pattern(&item, "limit")).collect(),
+            None => Err(node.refuse(Fault::new("none unless the key is limited to queues"))),
         })?;
         let allow = object.optional("allow", |node| match role {
             Some(Role::Sender) => {
@@ -110,16 +117,17 @@ impl Grant {
         Ok(role.map(|role| Self {
             role,
             queues: queues.unwrap_or_default(),
+            limits: limits.unwrap_or_default(),
             allow,
             no_payloads: no_payloads.unwrap_or(false),
         }))
     }
 }
 
-fn pattern(node: &Node<'_, '_>) -> Result<String, InputError> {
+fn pattern(node: &Node<'_, '_>, kind: &str) -> Result<String, InputError> {
     let text = node.string_of(1..=TOPIC_ID_BYTES_MAX)?;
     let example = text.strip_suffix('*').map_or_else(|| text.clone(), |prefix| format!("{prefix}x"));
     check_job_queue_id(&example)
-        .map_err(|_| node.refuse(Fault::new("a queue's name, or a prefix and *, such as ocr-*")))?;
+        .map_err(|_| node.refuse(Fault::new(format!("a {kind}'s name, or a prefix and *, such as ocr-*"))))?;
     Ok(text)
 }

@@ -1,6 +1,6 @@
 //! The request body that declares queues and tasks.
 
-use super::{JOBS_MAX, OPTIONS, POLICY, PRIORITY, QUEUE};
+use super::{JOBS_MAX, OPTIONS, POLICY, PRIORITY, QUEUE, limit};
 use crate::shape::Shape::{self, Boolean, List, Map, Object, QueueId, Uuid, Word};
 use crate::shape::{optional, required};
 
@@ -20,12 +20,15 @@ pub const RESETTABLE: &[&str] = &[
     "on_failure",
     "on_failure_task",
     "rerun_lost",
+    "cost",
     "policy",
     "fair",
     "tier_weights",
     "concurrency_max",
     "rate_limit",
     "group_rate_limit",
+    "limit",
+    "circuit_breaker",
     "warning_size",
 ];
 
@@ -53,4 +56,5 @@ pub const DECLARE: Shape = Object(&[&[
         "`ensure` only creates queues, `apply` also changes them, and `renew` changes only what no living worker has declared.",
     ),
     required("queues", List(&DECLARATION, 0, JOBS_MAX), "The queues, each once."),
+    limit::DECLARED,
 ]]);

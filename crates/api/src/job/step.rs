@@ -46,6 +46,11 @@ const STEP: Shape = Object(&[&[
     optional("tries", Integer(1, COUNT_MAX), "The number of the try that threw `error`. Default: 1."),
     optional("final", Boolean, "Keeps the failure from ever being superseded. Needs `error`."),
     optional(
+        "exhausted",
+        Boolean,
+        "The step only ran out of retries, so an open circuit breaker retries it instead. Needs `final`.",
+    ),
+    optional(
         "retry",
         Boolean,
         "Supersedes the failure after `retry_delay`. Needs `error`, and excludes `final`.",
@@ -53,7 +58,7 @@ const STEP: Shape = Object(&[&[
     optional(
         "retry_delay",
         Duration(0, CENTURY),
-        "Needs `retry`. Default: the job's delay and backoff, by `tries`.",
+        "Needs `retry` or `exhausted`. Default: the job's delay and backoff, by `tries`.",
     ),
     optional(
         "number",

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::declaration::JobDeclaration;
+use super::limit::{Breaker, CircuitBreaker, HeldGroup};
 use super::sample::Sample;
 use super::settings::JobSettings;
 use super::value::{Span, Time};
@@ -64,6 +65,12 @@ pub struct JobQueueSpec {
     /// The limit on the starts of each group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group_rate_limit: Option<JobRateLimit>,
+    /// The named limit that its jobs share with other queues.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<String>,
+    /// The settings of its circuit breaker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub circuit_breaker: Option<CircuitBreaker>,
     /// The backlog above which the queue warns; 0 means 10,000.
     pub warning_size: u64,
     /// Data for clients.
@@ -130,6 +137,15 @@ pub struct JobQueueStatus {
     /// The end of its hold.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held_until: Option<Time>,
+    /// The end of its limit's hold.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit_held_until: Option<Time>,
+    /// Its first 100 held groups, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_groups: Option<Vec<HeldGroup>>,
+    /// Its circuit breakers that are not closed, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub breakers: Option<Vec<Breaker>>,
     /// Whether `queued_count` exceeds the warning size.
     pub backlog_warning: bool,
     /// The first 1,000 keys with an active job, if the policy allows one.

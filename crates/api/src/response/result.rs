@@ -55,6 +55,9 @@ pub struct JobsUpdated {
 pub struct JobsAffected {
     /// The jobs to which it applied. The others were skipped.
     pub ids: Vec<Uuid>,
+    /// Those whose failure used no retry because a circuit breaker is open, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refunded_ids: Option<Vec<Uuid>>,
 }
 
 /// One page of a cancellation or a retry by filter.

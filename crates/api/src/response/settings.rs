@@ -44,6 +44,9 @@ pub struct JobSettings {
     /// `true` if a missed heartbeat reruns the job without using an attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rerun_lost: Option<bool>,
+    /// What each start uses of its queue's `limit`. Default: 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cost: Option<u64>,
 }
 
 /// A job's concurrency key.
@@ -108,4 +111,6 @@ pub struct JobTemplate {
     pub on_failure_task: Option<Option<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rerun_lost: Option<bool>,
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub cost: Option<Option<u64>>,
 }

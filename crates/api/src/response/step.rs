@@ -47,6 +47,9 @@ pub struct JobStep {
     /// How often a run has been tried, if it has ever failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tries: Option<u32>,
+    /// The `tries` that used no retry because a circuit breaker was open, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tries_refunded: Option<u32>,
     /// Whether it is a failure that is never superseded.
     #[serde(rename = "final", skip_serializing_if = "Option::is_none")]
     pub is_final: Option<bool>,

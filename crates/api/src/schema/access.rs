@@ -33,17 +33,19 @@ fn scopes(least: usize) -> Value {
     list(words(Scope::ALL.map(|(name, _)| name)), least..=Scope::ALL.len())
 }
 
-fn grant() -> [(&'static str, Value); 4] {
+fn grant() -> [(&'static str, Value); 5] {
     let pattern = json!({
         "type": "string",
         "pattern": "^[A-Za-z0-9_.~-]*[A-Za-z0-9_.~*-]$",
         "maxLength": TOPIC_ID_BYTES_MAX,
         "examples": ["ocr-*"],
     });
+    let limits = list(pattern.clone(), 0..=KEY_QUEUES_MAX);
     let allow = list(words(Allowance::ALL.map(|(name, _)| name)), 0..=Allowance::ALL.len());
     [
         ("role", about(words(Role::ALL.map(|(name, _)| name)), "A key has either a role or scopes.")),
         ("queues", about(list(pattern, 1..=KEY_QUEUES_MAX), "Limits a role to these queues. Default: all.")),
+        ("limits", about(limits, "The named limits that a key with `queues` may use. Default: none.")),
         ("allow", about(allow, "The optional rights of a sender.")),
         ("no_payloads", about(boolean(), "Hides the application's data from any role but `worker`.")),
     ]
@@ -120,8 +122,9 @@ fn key_copy() -> Value {
 }
 
 fn key_input() -> Value {
-    let [role, queues, allow, no_payloads] = grant();
+    let [role, queues, limits, allow, no_payloads] = grant();
     let may = vec![
+        limits,
         allow,
         no_payloads,
         ("parent", parent()),

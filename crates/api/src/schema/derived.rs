@@ -38,6 +38,7 @@ const RESPONSES: &[fn(&mut SchemaGenerator) -> Schema] = &[
     SchemaGenerator::subschema_for::<response::JobsRedriven>,
     SchemaGenerator::subschema_for::<response::JobsSent>,
     SchemaGenerator::subschema_for::<response::JobsUpdated>,
+    SchemaGenerator::subschema_for::<response::LimitList>,
     SchemaGenerator::subschema_for::<response::RegionList>,
     SchemaGenerator::subschema_for::<response::SampleList>,
     SchemaGenerator::subschema_for::<response::WorkerList>,

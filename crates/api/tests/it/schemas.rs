@@ -225,7 +225,7 @@ fn places(schema: &Value, path: &str, visit: &mut impl FnMut(&str, &Value)) {
 fn make_consistent(body: &mut Value) {
     if let Some(key) = body.as_object_mut().filter(|fields| fields.contains_key("scopes")) {
         key.insert("expire_time".to_owned(), Value::Null);
-        key.retain(|name, _| !["role", "queues", "allow", "no_payloads"].contains(&name.as_str()));
+        key.retain(|name, _| !["role", "queues", "limits", "allow", "no_payloads"].contains(&name.as_str()));
     }
     if let Some(send) = body.pointer_mut("/sends/0") {
         send["queue"] = Value::Null;

@@ -239,7 +239,7 @@ fn caller_of(key: &AccessKey) -> Option<Arc<Caller>> {
     let mut caller =
         Caller::new(Kind::Key, key.id.clone(), Parent::parse("parent", &key.parent).ok()?, scopes);
     if let Some(grant) = grant.as_ref().filter(|grant| !grant.queues.is_empty()) {
-        caller.reach = Reach::only(&grant.queues);
+        caller.reach = Reach::only(&grant.queues).with_limits(&grant.limits);
     }
     caller.grant = grant;
     caller.expires_at_ms = key.expires_at_ms;

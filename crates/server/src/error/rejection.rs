@@ -47,6 +47,9 @@ impl From<Rejection> for ApiError {
             R::LeaseStale { stale } => {
                 Self::lease_stale(&stale.iter().map(|lease| lease.message.to_string()).collect::<Vec<_>>())
             }
+            R::LimitInUse(name, queue) => of_state(format!("queue {queue} still uses the limit {name}")),
+            R::LimitNotFound(name) => missing(ErrorCode::LimitNotFound, "limit", name),
+            R::LimitOutOfReach(name) => limit_out_of_reach(&name),
             R::MessageDelayed { message, until } => message_delayed(message, until),
             R::MessageLeased { message, .. } => of_state(format!("message {message} is leased")),
             R::MessageLimit { held, more, limit } => {
@@ -245,6 +248,10 @@ fn out_of_reach(queue: Option<&str>, reach: &millpond_rules::Reach) -> ApiError 
         ErrorCode::CredentialScope,
         format!("this request needs a key for {needed}; this one is limited to {reach}"),
     )
+}
+
+fn limit_out_of_reach(name: &str) -> ApiError {
+    ApiError::new(ErrorCode::CredentialScope, format!("this request needs a key whose limits include {name}"))
 }
 
 fn upload_lost() -> ApiError {

@@ -4,11 +4,13 @@
 
 use std::time::Duration;
 
+use millpond_api::words::BreakerState;
 use millpond_rules::time::Timestamp;
 use millpond_rules::{JobQueueReading, QueueReading, Reach, ScheduleReading, requests};
 use millpond_runtime::Engine;
 use tokio::time::{Instant, timeout_at};
 
+use super::limits::Limits;
 use super::names::details as names;
 use super::queues::{ENVIRONMENT_WAIT_MAX, consumer_age};
 use super::text::{Family, Label, Text};
@@ -20,6 +22,7 @@ const SURVEY_WAIT_MAX: Duration = Duration::from_secs(3);
 pub(super) struct Details {
     now: Timestamp,
     environments: Vec<(Box<str>, millpond_rules::Details)>,
+    limits: Limits,
     /// Environments that did not respond in time.
     missed: usize,
 }
@@ -32,7 +35,8 @@ impl Details {
         mut room: usize,
     ) -> Self {
         let until = Instant::now() + SURVEY_WAIT_MAX;
-        let mut seen = Self { now: engine.now(), environments: Vec::new(), missed: 0 };
+        let mut seen =
+            Self { now: engine.now(), environments: Vec::new(), limits: Limits::new(room), missed: 0 };
         let mut queue_room = room;
         for name in environments {
             let until = until.min(Instant::now() + ENVIRONMENT_WAIT_MAX);
@@ -48,6 +52,9 @@ impl Details {
             queue_room -= own.queue_demand.len();
             // A demand that is not counted in time has no series in this scrape.
             let _ = timeout_at(until, count_demand(engine, &name, &mut own.queue_demand)).await;
+            if own.has_limits {
+                seen.limits.survey(engine, &name, reach, until).await;
+            }
             room -= own.groups.len().max(own.job_queues.len()).max(own.schedules.len());
             seen.environments.push((name, own));
         }
@@ -57,6 +64,8 @@ impl Details {
     pub(super) fn write(&self, reach: &Reach, text: &mut Text) {
         self.write_groups(text);
         self.write_jobs(text);
+        self.write_holds(text);
+        self.limits.write(text);
         self.write_demand(text);
         self.write_schedules(text, &names::SCHEDULE_NEXT, |schedule| schedule.next_at.map(seconds));
         self.write_schedules(text, &names::SCHEDULE_LAST, |schedule| schedule.last_at.map(seconds));
@@ -66,7 +75,7 @@ impl Details {
             text.sample(&names::DAMAGED, &[("environment", environment)], own.damaged);
         }
         let left_out = self.environments.iter().map(|(_, own)| own.total.saturating_sub(own.count()));
-        text.only(&names::DETAILS_LEFT_OUT, left_out.sum::<usize>() + self.missed);
+        text.only(&names::DETAILS_LEFT_OUT, left_out.sum::<usize>() + self.missed + self.limits.left_out);
     }
 
     fn groups(&self) -> impl Iterator<Item = ([Label<'_>; 3], &QueueReading)> {
@@ -118,20 +127,41 @@ impl Details {
             .for_each(|((labels, _), demand)| text.sample(&names::GROUP_DEMAND, &labels, demand));
     }
 
-    fn write_jobs(&self, text: &mut Text) {
-        let queues = self.environments.iter().flat_map(|(environment, own)| {
+    fn job_queues(&self) -> impl Iterator<Item = ([Label<'_>; 2], &JobQueueReading)> {
+        self.environments.iter().flat_map(|(environment, own)| {
             own.job_queues
                 .iter()
                 .map(move |queue| ([("environment", &**environment), ("queue", &*queue.name)], queue))
-        });
+        })
+    }
+
+    fn write_jobs(&self, text: &mut Text) {
         text.begin(&names::JOBS);
-        for ([environment, name], queue) in queues.clone() {
+        for ([environment, name], queue) in self.job_queues() {
             for (state, count) in job_states(queue) {
                 text.sample(&names::JOBS, &[environment, name, ("state", state)], count);
             }
         }
         text.begin(&names::JOB_WARNING_SIZE);
-        queues.for_each(|(labels, queue)| text.sample(&names::JOB_WARNING_SIZE, &labels, queue.warning_size));
+        self.job_queues()
+            .for_each(|(labels, queue)| text.sample(&names::JOB_WARNING_SIZE, &labels, queue.warning_size));
+    }
+
+    fn write_holds(&self, text: &mut Text) {
+        let mut family = |family: &Family, value: &dyn Fn(&JobQueueReading) -> u64| {
+            text.begin(family);
+            self.job_queues().for_each(|(labels, queue)| text.sample(family, &labels, value(queue)));
+        };
+        family(&names::JOB_QUEUE_HELD, &|queue| (queue.held_until > Some(self.now)).into());
+        family(&names::JOB_QUEUE_HELD_GROUPS, &|queue| queue.held_groups);
+        text.begin(&names::JOB_QUEUE_BREAKERS);
+        for ([environment, name], queue) in self.job_queues() {
+            let Some(breakers) = &queue.breakers else { continue };
+            for &state in BreakerState::WORDS {
+                let count = breakers.iter().filter(|own| own.word() == state).count();
+                text.sample(&names::JOB_QUEUE_BREAKERS, &[environment, name, ("state", state)], count);
+            }
+        }
     }
 
     fn write_schedules(&self, text: &mut Text, family: &Family, value: fn(&ScheduleReading) -> Option<f64>) {

@@ -14,6 +14,7 @@ pub(crate) mod job_queue;
 mod job_settings;
 pub(crate) mod job_step;
 pub(crate) mod job_stream;
+pub(crate) mod limit;
 pub(crate) mod message;
 pub(crate) mod message_why;
 pub(crate) mod object;

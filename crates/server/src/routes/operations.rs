@@ -43,6 +43,7 @@ mod events;
 mod evidence;
 mod group_messages;
 mod jobs;
+mod limits;
 mod parameters;
 mod queues;
 mod regions;
@@ -56,6 +57,7 @@ const DELETE: Method = Method::DELETE;
 const GET: Method = Method::GET;
 const PATCH: Method = Method::PATCH;
 const POST: Method = Method::POST;
+const PUT: Method = Method::PUT;
 
 /// Every operation that the server offers.
 pub(crate) static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(|| {
@@ -68,6 +70,7 @@ pub(crate) static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(|| {
         evidence::all,
         events::all,
         jobs::all,
+        limits::all,
         app::all,
         triggers::all,
         regions::all,

@@ -195,6 +195,10 @@ impl Server {
         self.call(Method::PATCH, path, &headers, body.to_string()).await
     }
 
+    pub(crate) async fn put(&self, path: &str, body: Value) -> Reply {
+        self.call(Method::PUT, path, &[("content-type", "application/json")], body.to_string()).await
+    }
+
     /// Posts without a body or content type.
     pub(crate) async fn post_nothing(&self, path: &str) -> Reply {
         self.call(Method::POST, path, &[], Body::empty()).await

@@ -29,7 +29,7 @@ fn body_for(scene: &Scene, operation: &str) -> Value {
         "jobQueues.cancel" | "jobQueues.resume" | "jobQueues.retry" => {
             json!({ "jobs": [{ "id": jobs[0] }] })
         }
-        "jobQueues.hold" => json!({ "delay": "1s" }),
+        "jobQueues.hold" | "limits.hold" => json!({ "delay": "1s" }),
         "jobQueues.send" => json!({ "jobs": [{ "id": jobs[0] }] }),
         "jobs.cancel" | "jobs.retry" => json!({ "ids": [jobs[0]] }),
         "jobs.combine" => json!({ "calls": [{ "queue": "q", "verb": "fetch", "body": {} }] }),
@@ -140,7 +140,9 @@ async fn no_operation_reveals_a_secret_to_an_operator() {
 #[tokio::test]
 async fn no_operation_reveals_a_secret_to_a_sender() {
     call_every_operation(
-        json!({ "role": "sender", "queues": ["q", "dead", "plain"], "allow": ["signal", "cancel"] }),
+        json!({
+        "role": "sender", "queues": ["q", "dead", "down", "plain"], "limits": ["m"], "allow": ["signal", "cancel"],
+    }),
     )
     .await;
 }

@@ -3,6 +3,7 @@
 //! The operations and their fields come from the OpenAPI document. A new operation fails until it is in `table`, and a
 //! new field that names a queue until the server checks it.
 
+mod limits;
 mod links;
 mod requests;
 mod scene;
@@ -29,6 +30,7 @@ fn key_request(kind: &str, is_limited: bool) -> Value {
     request["parent"] = json!("*");
     if is_limited {
         request["queues"] = json!(["own*"]);
+        request["limits"] = json!(["own*"]);
     }
     request
 }
@@ -61,9 +63,12 @@ async fn check_queues(scene: &Scene, key: &str, operation: &Operation) -> Vec<St
             let reply = scene.0.call(key, &line, body).await;
             // These report an error for each item.
             let status = if ["jobs.combine", "jobs.follow"].contains(&operation.id) { 200 } else { 403 };
-            if reply.status != status
-                || !text(&reply).contains(&format!("{queue}; this one is limited to own*"))
-            {
+            let refusal = if field.names_limit() {
+                format!("whose limits include {queue}")
+            } else {
+                format!("{queue}; this one is limited to own*")
+            };
+            if reply.status != status || !text(&reply).contains(&refusal) {
                 faults.push(format!("{line} with {queue} in {field:?}: {}", text(&reply)));
             }
         }

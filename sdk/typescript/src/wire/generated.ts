@@ -17,12 +17,24 @@ export interface components {
             worker?: string;
         };
         AttemptOutcome: "damaged" | "failed" | "lease_expired";
+        Breaker: {
+            error: string;
+            group_id?: string;
+            next_probe_time?: string;
+            open_time: string;
+            state: components["schemas"]["BreakerState"];
+        };
+        BreakerState: "open" | "recovering" | "expired";
         Cancellation: {
             id: string;
             lease_generation: string;
             number: number;
             queue: string;
             reason: components["schemas"]["AbortReason"];
+        };
+        CircuitBreaker: {
+            failures: number;
+            max_open: string;
         };
         FailureReason: "failed" | "cancelled" | "expired";
         FetchedJob: {
@@ -47,6 +59,10 @@ export interface components {
                 [key: string]: string;
             };
         };
+        HeldGroup: {
+            id: string;
+            until: string;
+        };
         Job: {
             attempts?: components["schemas"]["Attempt"][];
             batch_counts?: components["schemas"]["MemberCounts"];
@@ -55,6 +71,7 @@ export interface components {
             blocking: boolean;
             caller?: components["schemas"]["JobCaller"];
             chunk_count?: number;
+            cost?: number;
             create_time: string;
             data: unknown;
             dead_letter?: string;
@@ -139,6 +156,7 @@ export interface components {
                 } | null;
                 queue: string;
                 send?: {
+                    cost?: number | null;
                     data?: unknown;
                     dead_letter?: string | null;
                     debounce?: boolean | null;
@@ -312,6 +330,7 @@ export interface components {
         };
         JobFlowInput: {
             jobs: {
+                cost?: number | null;
                 data?: unknown;
                 dead_letter?: string | null;
                 debounce?: boolean | null;
@@ -376,7 +395,12 @@ export interface components {
             annotations?: {
                 [key: string]: string;
             } | null;
+            circuit_breaker?: {
+                failures?: number | null;
+                max_open?: string | null;
+            } | boolean | null;
             concurrency_max?: number | null;
+            cost?: number | null;
             dead_letter?: string | null;
             delete_after?: string | null;
             expire_in?: string | null;
@@ -387,6 +411,7 @@ export interface components {
                 per: string;
             } | null;
             heartbeat?: string | null;
+            limit?: string | null;
             on_complete?: string | null;
             on_failure?: string | null;
             on_failure_task?: string | null;
@@ -416,13 +441,16 @@ export interface components {
             annotations: {
                 [key: string]: string;
             };
+            circuit_breaker?: components["schemas"]["CircuitBreaker"];
             concurrency_max?: number;
+            cost?: number;
             dead_letter?: string;
             delete_after: string;
             expire_in: string;
             fair?: boolean;
             group_rate_limit?: components["schemas"]["JobRateLimit"];
             heartbeat?: string;
+            limit?: string;
             on_complete?: string;
             on_failure?: string;
             on_failure_task?: string;
@@ -445,12 +473,15 @@ export interface components {
             active_keys: string[];
             backlog_warning: boolean;
             blocked_count: number;
+            breakers?: components["schemas"]["Breaker"][];
             cancelled_count: number;
             completed_count: number;
             deferred_count: number;
             failed_count: number;
+            held_groups?: components["schemas"]["HeldGroup"][];
             held_until?: string;
             last_sample?: components["schemas"]["Sample"];
+            limit_held_until?: string;
             pause_time?: string;
             paused: boolean;
             queued_count: number;
@@ -465,7 +496,12 @@ export interface components {
             annotations?: {
                 [key: string]: string;
             } | null;
+            circuit_breaker?: {
+                failures?: number | null;
+                max_open?: string | null;
+            } | boolean | null;
             concurrency_max?: number | null;
+            cost?: number | null;
             dead_letter?: string | null;
             delete_after?: string | null;
             expire_in?: string | null;
@@ -476,6 +512,7 @@ export interface components {
                 per: string;
             } | null;
             heartbeat?: string | null;
+            limit?: string | null;
             on_complete?: string | null;
             on_failure?: string | null;
             on_failure_task?: string | null;
@@ -485,7 +522,7 @@ export interface components {
                 per: string;
             } | null;
             rerun_lost?: boolean | null;
-            reset?: ("retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "policy" | "fair" | "tier_weights" | "concurrency_max" | "rate_limit" | "group_rate_limit" | "warning_size")[] | null;
+            reset?: ("retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost" | "policy" | "fair" | "tier_weights" | "concurrency_max" | "rate_limit" | "group_rate_limit" | "limit" | "circuit_breaker" | "warning_size")[] | null;
             retention?: string | null;
             retry_backoff?: boolean | null;
             retry_delay?: string | null;
@@ -520,6 +557,7 @@ export interface components {
             every_occurrence: boolean;
             expression: string;
             job: {
+                cost?: number | null;
                 data?: unknown;
                 dead_letter?: string | null;
                 debounce?: boolean | null;
@@ -575,6 +613,7 @@ export interface components {
             every_occurrence?: boolean | null;
             expression: string;
             job?: {
+                cost?: number | null;
                 data?: unknown;
                 dead_letter?: string | null;
                 debounce?: boolean | null;
@@ -618,6 +657,7 @@ export interface components {
         JobSendInput: {
             after?: string | null;
             jobs: {
+                cost?: number | null;
                 data?: unknown;
                 dead_letter?: string | null;
                 debounce?: boolean | null;
@@ -688,6 +728,7 @@ export interface components {
             state: components["schemas"]["StepState"];
             superseded?: boolean;
             tries?: number;
+            tries_refunded?: number;
         };
         JobStepResult: {
             error?: string;
@@ -711,6 +752,7 @@ export interface components {
         JobUpdateInput: {
             id?: string | null;
             job?: {
+                cost?: number | null;
                 data?: unknown;
                 dead_letter?: string | null;
                 delay?: string | null;
@@ -749,6 +791,7 @@ export interface components {
         };
         JobsAffected: {
             ids: string[];
+            refunded_ids?: string[];
         };
         JobsFetched: {
             completed_ids?: string[];
@@ -806,7 +849,7 @@ export interface components {
         };
         Policy: "standard" | "short" | "singleton" | "stately" | "exclusive" | "key_strict_fifo";
         Problem: {
-            code: "beyond_expiry" | "byte_limit" | "concurrency_limit" | "credential_invalid" | "credential_scope" | "cross_origin" | "dedup_limit" | "deferred_limit" | "deployment_not_found" | "durability_lost" | "environment_not_found" | "etag_mismatch" | "event_conflict" | "event_not_found" | "group_already_exists" | "group_not_found" | "host_not_allowed" | "idempotency_key_reused" | "internal" | "invalid_field" | "invalid_state" | "job_conflict" | "job_not_found" | "key_limit" | "key_not_found" | "lease_stale" | "malformed_json" | "message_delayed" | "message_limit" | "message_not_found" | "message_settled" | "method_not_allowed" | "missing_field" | "not_found" | "outcome_unknown" | "page_token_invalid" | "partition_not_found" | "payload_too_large" | "queue_already_exists" | "queue_limit" | "queue_not_found" | "queue_ops_cap" | "range_not_satisfiable" | "rate_limited" | "region_loop" | "region_not_found" | "region_unavailable" | "request_timeout" | "run_limit" | "server_overloaded" | "shutting_down" | "storage_corrupt" | "storage_full" | "storage_unavailable" | "subscription_already_exists" | "subscription_limit" | "subscription_not_found" | "target_not_allowed" | "topic_already_exists" | "topic_not_found" | "trigger_already_exists" | "trigger_limit" | "trigger_not_found" | "trigger_overlaps" | "unknown_field" | "unsuited_resource" | "unsupported_media_type" | "upload_limit" | "value_not_found" | "version_not_found";
+            code: "beyond_expiry" | "byte_limit" | "concurrency_limit" | "credential_invalid" | "credential_scope" | "cross_origin" | "dedup_limit" | "deferred_limit" | "deployment_not_found" | "durability_lost" | "environment_not_found" | "etag_mismatch" | "event_conflict" | "event_not_found" | "group_already_exists" | "group_not_found" | "host_not_allowed" | "idempotency_key_reused" | "internal" | "invalid_field" | "invalid_state" | "job_conflict" | "job_not_found" | "key_limit" | "key_not_found" | "lease_stale" | "limit_not_found" | "malformed_json" | "message_delayed" | "message_limit" | "message_not_found" | "message_settled" | "method_not_allowed" | "missing_field" | "not_found" | "outcome_unknown" | "page_token_invalid" | "partition_not_found" | "payload_too_large" | "queue_already_exists" | "queue_limit" | "queue_not_found" | "queue_ops_cap" | "range_not_satisfiable" | "rate_limited" | "region_loop" | "region_not_found" | "region_unavailable" | "request_timeout" | "run_limit" | "server_overloaded" | "shutting_down" | "storage_corrupt" | "storage_full" | "storage_unavailable" | "subscription_already_exists" | "subscription_limit" | "subscription_not_found" | "target_not_allowed" | "topic_already_exists" | "topic_not_found" | "trigger_already_exists" | "trigger_limit" | "trigger_not_found" | "trigger_overlaps" | "unknown_field" | "unsuited_resource" | "unsupported_media_type" | "upload_limit" | "value_not_found" | "version_not_found";
             detail: string;
             effect: "applied" | "none" | "unknown";
             field?: string;
@@ -906,9 +949,13 @@ export interface components {
 export type AbortReason = components['schemas']['AbortReason'];
 export type Attempt = components['schemas']['Attempt'];
 export type AttemptOutcome = components['schemas']['AttemptOutcome'];
+export type Breaker = components['schemas']['Breaker'];
+export type BreakerState = components['schemas']['BreakerState'];
 export type Cancellation = components['schemas']['Cancellation'];
+export type CircuitBreaker = components['schemas']['CircuitBreaker'];
 export type FailureReason = components['schemas']['FailureReason'];
 export type FetchedJob = components['schemas']['FetchedJob'];
+export type HeldGroup = components['schemas']['HeldGroup'];
 export type Job = components['schemas']['Job'];
 export type JobCall = components['schemas']['JobCall'];
 export type JobCaller = components['schemas']['JobCaller'];

@@ -30,6 +30,7 @@ fn s24_the_documented_commands_work() {
         ("docs/reference/events.md", 5),
         ("docs/reference/http.md", 4),
         ("docs/reference/jobs.md", 9),
+        ("docs/reference/limits.md", 4),
         ("docs/reference/queues.md", 5),
         ("docs/reference/topics.md", 5),
         ("docs/reference/workers.md", 4),

@@ -1,4 +1,4 @@
-//! The metrics of groups, jobs, schedules, regions and pushes.
+//! The metrics of groups, jobs, schedules, limits, regions and pushes.
 
 use super::{Counter, Family, Gauge, family};
 
@@ -63,6 +63,27 @@ pub(crate) const SCHEDULE_LAST: Family = family(
 pub(crate) const SCHEDULE_SKIPPED: Family =
     family("millpond_schedule_skipped_total", Counter, "Occurrences of the schedule that sent no job.");
 
+// Limits, holds and circuit breakers.
+pub(crate) const LIMIT_MAX: Family =
+    family("millpond_limit_max", Gauge, "The highest total cost that the limit allows in a window.");
+pub(crate) const LIMIT_USED: Family = family(
+    "millpond_limit_used",
+    Gauge,
+    "The total cost in the limit's window, or in that of its fullest group.",
+);
+pub(crate) const LIMIT_HELD: Family = family("millpond_limit_held", Gauge, "1 if the limit is held, else 0.");
+pub(crate) const LIMIT_HELD_GROUPS: Family =
+    family("millpond_limit_held_groups", Gauge, "Groups that are held in all queues of the limit.");
+pub(crate) const JOB_QUEUE_HELD: Family =
+    family("millpond_job_queue_held", Gauge, "1 if the job queue or its limit is held, else 0.");
+pub(crate) const JOB_QUEUE_HELD_GROUPS: Family =
+    family("millpond_job_queue_held_groups", Gauge, "Holds of groups, in the job queue or its limit.");
+pub(crate) const JOB_QUEUE_BREAKERS: Family = family(
+    "millpond_job_queue_breakers",
+    Gauge,
+    "Circuit breakers of the job queue and its groups that are not closed, by state.",
+);
+
 // Environments.
 pub(crate) const DAMAGED: Family = family(
     "millpond_environment_messages_damaged_total",
@@ -72,7 +93,7 @@ pub(crate) const DAMAGED: Family = family(
 pub(crate) const DETAILS_LEFT_OUT: Family = family(
     "millpond_metrics_details_left_out",
     Gauge,
-    "Groups, job queues and schedules omitted from this scrape because of the series limit.",
+    "Groups, job queues, schedules and limits omitted from this scrape because of the series limit.",
 );
 
 // Pushes.

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::object::Object;
 use super::value::{at, text, time, variant};
-use super::why::{failed_count, job_why, waits_for, why_of};
+use super::why::{failed_count, job_why, limits, waits_for, why_of};
 use crate::routes::hiding::quote;
 
 pub(crate) fn attempt(attempt: &Attempt) -> response::Attempt {
@@ -77,6 +77,7 @@ fn notes(health: &Health) -> Vec<String> {
         .chain(stuck)
         .chain(copies)
         .chain(losses)
+        .chain(limits::notes(health))
         .chain(health.last_failure.iter().map(failure_note))
         .collect()
 }

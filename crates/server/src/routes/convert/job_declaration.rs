@@ -11,9 +11,11 @@ use millpond_rules::job::{
 };
 use serde_json::{Value, json};
 
+use super::limit::{circuit_breaker, read_settings};
 use super::{job_input, job_queue, job_settings};
 
 pub(crate) fn declare(body: &Parsed<'_>) -> Declare {
+    let limit = |limit: &Parsed<'_>| (limit.get("name").boxed().unwrap_or_default(), read_settings(limit));
     Declare {
         worker: body.get("worker_id").uuid().map(WorkerId),
         mode: match body.get("mode").text() {
@@ -22,6 +24,7 @@ pub(crate) fn declare(body: &Parsed<'_>) -> Declare {
             _ => DeclareMode::Ensure,
         },
         queues: body.get("queues").items().iter().map(queue).collect(),
+        limits: body.get("limits").items().iter().map(limit).collect(),
     }
 }
 
@@ -87,6 +90,8 @@ fn fields(options: &QueueOptions) -> BTreeMap<String, Value> {
         (Setting::ConcurrencyMax, options.concurrency_max.map(Value::from)),
         (Setting::RateLimit, options.rate_limit.map(rate)),
         (Setting::GroupRateLimit, options.group_rate_limit.map(rate)),
+        (Setting::Limit, options.limit.as_ref().map(|name| json!(name))),
+        (Setting::CircuitBreaker, options.circuit_breaker.map(|own| json!(own.map(circuit_breaker)))),
         (Setting::WarningSize, options.warning_size.map(Value::from)),
     ];
     fields

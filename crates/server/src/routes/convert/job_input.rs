@@ -50,6 +50,7 @@ pub(super) fn options(body: &Parsed<'_>) -> JobOptions {
     options.on_failure = body.get("on_failure").change(Parsed::boxed);
     options.on_failure_task = body.get("on_failure_task").change(Parsed::boxed);
     options.rerun_lost = body.get("rerun_lost").boolean();
+    options.cost = body.get("cost").change(Parsed::number);
     options
 }
 
@@ -73,6 +74,8 @@ pub(super) fn queue_settings(body: &Parsed<'_>) -> JobQueueChange {
     let skips_resumes = |limit| body.get(limit).get("count_resumes").boolean() == Some(false);
     change.rate_skips_resumes = skips_resumes("rate_limit");
     change.group_rate_skips_resumes = skips_resumes("group_rate_limit");
+    change.limit = body.get("limit").change(Parsed::boxed);
+    change.circuit_breaker = body.get("circuit_breaker").change(super::limit::read_circuit_breaker);
     change.fair = body.get("fair").boolean();
     change.tier_weights = body.get("tier_weights").change(by_tier).map(Option::unwrap_or_default);
     change

@@ -6,7 +6,8 @@ use millpond_rules::job::{JobQueueView, RateLimit, Span};
 
 use super::job_declaration::declaration;
 use super::job_settings::settings;
-use super::value::{span, time, variant};
+use super::limit::{breakers, circuit_breaker, held_groups};
+use super::value::{span, text, time, variant};
 use super::why::job_why;
 use crate::access::caller;
 use crate::http::extract::Environment;
@@ -56,6 +57,8 @@ fn spec(view: &JobQueueView) -> response::JobQueueSpec {
         concurrency_max: view.queue.queue.spec.concurrency_max,
         rate_limit: row.rate_limit.map(|limit| rate(limit, row.rate_skips_resumes)),
         group_rate_limit: row.group_rate_limit.map(|limit| rate(limit, row.group_rate_skips_resumes)),
+        limit: text(row.limit.as_deref()),
+        circuit_breaker: row.circuit_breaker.map(circuit_breaker),
         warning_size: row.warning_size,
         annotations: row.annotations.clone(),
     }
@@ -80,6 +83,9 @@ fn status(view: &JobQueueView) -> response::JobQueueStatus {
         paused: paused_at.is_some(),
         pause_time: paused_at.map(time),
         held_until: view.held_until.map(time),
+        limit_held_until: view.limit_held_until.map(time),
+        held_groups: held_groups(&view.held_groups),
+        breakers: breakers(&view.breakers),
         backlog_warning: view.backlog_warning,
         active_keys: active_keys.iter().map(ToString::to_string).collect(),
         why: job_why(view),

@@ -21,6 +21,7 @@ pub(super) fn settings(settings: &JobSettings) -> response::JobSettings {
         on_failure: text(settings.on_failure.as_deref()),
         on_failure_task: text(settings.on_failure_task.as_deref()),
         rerun_lost: settings.rerun_lost.then_some(true),
+        cost: settings.cost,
     }
 }
 
@@ -60,5 +61,6 @@ pub(super) fn template(job: &NewJob) -> response::JobTemplate {
         on_failure: options.on_failure.as_ref().map(|name| text(name.as_deref())),
         on_failure_task: options.on_failure_task.as_ref().map(|name| text(name.as_deref())),
         rerun_lost: options.rerun_lost,
+        cost: options.cost,
     }
 }

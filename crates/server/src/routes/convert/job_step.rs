@@ -30,12 +30,19 @@ pub(crate) fn replays_failures(headers: &HeaderMap) -> bool {
 
 /// Refuses the fields of a step that contradict each other.
 fn check_fields(body: &Parsed<'_>) -> Result<(), ApiError> {
-    const NEEDS: [(&str, &str); 4] =
-        [("final", "error"), ("retry", "error"), ("retry_delay", "retry"), ("cancel", "number")];
+    const NEEDS: [(&str, &[&str]); 5] = [
+        ("final", &["error"]),
+        ("exhausted", &["final"]),
+        ("retry", &["error"]),
+        ("retry_delay", &["retry", "exhausted"]),
+        ("cancel", &["number"]),
+    ];
     const EXCLUDES: [(&str, &str); 4] =
         [("error", "result"), ("retry", "final"), ("result", "number"), ("error", "number")];
     let has = |field: &str| !matches!(body.get(field), Parsed::Absent | Parsed::Boolean(false));
-    if let Some((field, other)) = NEEDS.into_iter().find(|(field, other)| has(field) && !has(other)) {
+    let unmet = NEEDS.into_iter().find(|(field, others)| has(field) && !others.iter().copied().any(has));
+    if let Some((field, others)) = unmet {
+        let other = others.join(" or ");
         return Err(ApiError::field(field, "set", format!("{field} can be used only together with {other}")));
     }
     if let Some((field, other)) = EXCLUDES.into_iter().find(|(field, other)| has(field) && has(other)) {
@@ -57,6 +64,7 @@ fn action(body: &Parsed<'_>) -> StepAction {
         Some(number) => StepAction::Read(number),
         None if is_input(body) => StepAction::Input,
         None if *body.get("error") == Parsed::Absent => StepAction::Store,
+        None if body.get("exhausted").flag() => fail(AfterFailure::Exhausted(span(body.get("retry_delay")))),
         None if body.get("final").flag() => fail(AfterFailure::Final),
         None if body.get("retry").flag() => fail(AfterFailure::Retry(span(body.get("retry_delay")))),
         None => fail(AfterFailure::Replay),
@@ -107,6 +115,7 @@ fn step(StepView { number, row, result, long_replay }: &StepView) -> JobStep {
         replay: row.short_replay.as_deref().or(long_replay.as_deref()).map(Json::new),
         error: result.as_deref().filter(|_| row.is_failure()).map(Json::new),
         tries: Some(row.tries).filter(|tries| *tries > 0),
+        tries_refunded: Some(row.tries_refunded).filter(|tries| *tries > 0),
         is_final: row.is_final.then_some(true),
         signal_time: row.signal.map(|(_, sent_at)| time(sent_at)),
         signal_number: row.signal.map(|(number, _)| number),

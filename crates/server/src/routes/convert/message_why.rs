@@ -1,5 +1,6 @@
 //! Explains what has become of one message or job.
 
+use millpond_api::response::Why;
 use millpond_rules::evidence::{Attempt, Blocker, Health, LossKind, Trail, Whereabouts};
 use millpond_rules::id::MessageId;
 use millpond_rules::job::{CallLink, JobId, StepKind, Suspension};
@@ -11,7 +12,7 @@ use super::job::successor;
 use super::message::reason_of;
 use super::object::Object;
 use super::value::at;
-use super::why::{reached, waits_for};
+use super::why::{limits, reached, waits_for};
 use crate::name::called;
 use crate::routes::hiding::quote;
 
@@ -123,6 +124,10 @@ impl Located {
         if let Some(blocker) = trail.blocker.as_deref().filter(|own| !matches!(own, Blocker::Snoozed(_))) {
             return match blocker {
                 Blocker::Batch(_) | Blocker::Parent(..) => ("blocked", waits_for(blocker)),
+                Blocker::Breaker(view) => held_back(row, &limits::breaker(view)),
+                Blocker::Limited(cause) => {
+                    held_back(row, &limits::cause(cause).unwrap_or_else(|| why(&self.health)))
+                }
                 Blocker::Debounced(id) => (
                     "ready",
                     format!("has been ready since {due}, but waits for the earlier job {id} of its key"),
@@ -174,6 +179,10 @@ impl Located {
         let fates = kinds.iter().map(|kind| format!(", or it {}", describe_loss(kind, false).1));
         format!("it was acknowledged or deleted{}", fates.collect::<String>())
     }
+}
+
+fn held_back(row: &DeliveryRow, cause: &Why) -> (&'static str, String) {
+    ("ready", format!("has been ready since {}, but {}", at(row.due_at), cause.detail))
 }
 
 fn suspended(Suspension { kind, name, deadline, .. }: &Suspension) -> (&'static str, String) {

@@ -2,6 +2,8 @@
 //!
 //! It describes only what blocks the next delivery. `evidence` adds what was lost or has failed.
 
+pub(super) mod limits;
+
 use millpond_api::duration::render as show;
 use millpond_api::response::Why;
 use millpond_rules::evidence::Blocker;
@@ -194,7 +196,7 @@ fn detailed_job_why(view: &JobQueueView) -> Why {
             because("workers_busy", format!("{}; {}", busy(&ready, *workers, *slots), outlives(name, job)))
         }
         Some(JobWhy::WorkerMissing(name, seen_at, held)) => worker_missing(&ready, name, *seen_at, *held),
-        _ => by_counts(view),
+        _ => limits::of_queue(view).unwrap_or_else(|| by_counts(view)),
     }
 }
 

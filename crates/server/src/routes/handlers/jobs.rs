@@ -7,6 +7,7 @@ pub(crate) mod combine;
 pub(crate) mod flows;
 pub(crate) mod follow;
 pub(crate) mod groups;
+pub(crate) mod limits;
 pub(crate) mod queues;
 pub(crate) mod schedules;
 pub(crate) mod search;
@@ -33,11 +34,14 @@ use crate::routes::in_place::in_place;
 /// The most pages of flows or batches that a request reads to find one within its reach.
 const PAGES_EXAMINED_MAX: usize = 20;
 
-/// Returns the name of the queue in the path. Some clients percent-encode `~`.
 pub(super) fn queue_of(target: &Target<'_>) -> Result<Box<str>, ApiError> {
-    let name: Cow<'_, str> =
-        percent_encoding::percent_decode_str(target.raw("job_queue")).decode_utf8_lossy();
-    check_job_queue_id(&name).map_err(|fault| fault.at("queue", &name))?;
+    read_name("queue", target.raw("job_queue"))
+}
+
+/// Reads the name of a queue or limit in a path. Some clients percent-encode `~`.
+fn read_name(field: &str, segment: &str) -> Result<Box<str>, ApiError> {
+    let name: Cow<'_, str> = percent_encoding::percent_decode_str(segment).decode_utf8_lossy();
+    check_job_queue_id(&name).map_err(|fault| fault.at(field, &name))?;
     Ok(name.into())
 }
 

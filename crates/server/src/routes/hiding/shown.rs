@@ -12,8 +12,10 @@ const FIELDS: &[(&str, &str)] = &[
     ("Apps", "bindings consumer_app dead_letter_queue max_batch_timeout retention retry_delay"),
     ("Attempt", "step worker"),
     ("BlockedKeyList", "keys"),
+    ("Breaker", "group_id"),
+    ("CircuitBreaker", "max_open"),
     ("Condition", "message reason type"),
-    ("Credential", "environment operations parent queues"),
+    ("Credential", "environment limits operations parent queues"),
     ("DeclaredQueue", "warnings"),
     ("Demand", "missing queues"),
     ("Deployment", "deployment_id"),
@@ -38,7 +40,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("JobQueue", "database_id events"),
     (
         "JobQueueSpec",
-        "annotations dead_letter delete_after expire_in heartbeat on_complete on_failure \
+        "annotations dead_letter delete_after expire_in heartbeat limit on_complete on_failure \
          on_failure_task retention retry_delay retry_delay_max tier_weights",
     ),
     ("JobQueueStatus", "active_keys"),
@@ -51,6 +53,7 @@ const FIELDS: &[(&str, &str)] = &[
     ),
     ("JobStepList", "linger"),
     ("JobSubscription", "event"),
+    ("Limit", "per queues"),
     ("Message", "dead_letter_queue size_bytes"),
     ("MessageLocation", "path"),
     ("MessageWhy", "sentence"),

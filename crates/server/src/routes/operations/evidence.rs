@@ -157,7 +157,7 @@ fn features() -> Operation {
     Operation::new(GET, Environment, "features", "list_features", Reads, handler!(overview::features))
         .named("queues", "features.list", "List the features that the environment uses")
         .description(
-            "Any of `jobs`, `pools`, `schedules`, `subscriptions`, `topics`, `triggers` and `server_paused`.",
+            "Any of `jobs`, `limits`, `pools`, `schedules`, `subscriptions`, `topics`, `triggers` and `server_paused`.",
         )
         .returns("Features")
 }

@@ -69,6 +69,7 @@ pub(super) const DESTRUCTIVE: &[Call] = &[
     named("jobQueues.unsubscribe", "event", ""),
     named("jobQueues.delete", "", "allow_missing force"),
     named("jobs.wake", "name linger", ""),
+    named("limits.delete", "", ""),
     named("messages.delete", "", ""),
     named("groups.deadLetters.delete", "", ""),
     named("queues.delete", "etag", "allow_missing force validate_only"),
@@ -100,6 +101,7 @@ pub(super) const OTHERS: &[&str] = &[
     "alertSettings.update app.update app.deploy apps.deploy groups.pause groups.resume groups.update",
     "jobQueues.hold jobQueues.schedule jobQueues.subscribe jobQueues.update queues.pause queues.resume",
     "jobs.declare queues.update signingSecret.rotate subscriptions.update topics.update",
+    "jobQueues.closeBreaker limits.hold limits.set",
     // A worker's own leases.
     "app.batches.settle app.queues.lease jobQueues.fetch jobQueues.report jobQueues.step jobQueues.touch",
     "queues.ack queues.extend queues.lease queues.nack queues.settle workers.abandon",

@@ -81,6 +81,34 @@ async fn a_schedule_shows_its_next_and_last_occurrence() {
     assert_eq!(Page::of(&server).await.value(&skipped), 2.0);
 }
 
+#[tokio::test]
+async fn limits_holds_and_breakers_have_gauges() {
+    let (server, clock) = server_on_a_clock().await;
+    server.put("/v1/limits/m", json!({ "max": 90, "per": "10s" })).await.ok();
+    server.post("/v1/jobQueues?queue_id=j", json!({ "limit": "m", "circuit_breaker": true })).await.ok();
+    server.post("/v1/jobQueues/j:send", json!({ "jobs": vec![json!({ "cost": 3 }); 5] })).await.ok();
+    let fetched = server.post("/v1/jobQueues/j:fetch", json!({ "max_jobs": 5 })).await.ok();
+    for job in fetched["jobs"].as_array().expect("a list") {
+        let target = json!({ "id": job["id"], "lease_generation": job["lease_generation"] });
+        server.post("/v1/jobQueues/j:fail", json!({ "jobs": [target], "output": "down" })).await.ok();
+    }
+    for (path, group) in [("limits/m", None), ("limits/m", Some("a")), ("jobQueues/j", Some("b"))] {
+        server.post(&format!("/v1/{path}:hold"), json!({ "delay": "10s", "group_id": group })).await.ok();
+    }
+    let gauges = async || {
+        let page = Page::of(&server).await;
+        let limit = |name| page.value(&format!("millpond_limit_{name} environment={HOME} limit=m"));
+        let queue = |name| page.value(&format!("millpond_job_queue_{name} environment={HOME} queue=j"));
+        let open = page.value(&format!("millpond_job_queue_breakers environment={HOME} queue=j state=open"));
+        (["max", "used", "held", "held_groups"].map(limit), ["held", "held_groups"].map(queue), open)
+    };
+    assert_eq!(gauges().await, ([90.0, 15.0, 1.0, 1.0], [1.0, 2.0], 1.0));
+    clock.advance(Duration::from_secs(11));
+    server.post("/v1/jobQueues/j:closeBreaker", json!({})).await.ok();
+    server.post("/v1/jobs:supervise", json!({})).await.ok();
+    assert_eq!(gauges().await, ([90.0, 0.0, 0.0, 0.0], [0.0, 0.0], 0.0));
+}
+
 /// More groups than one step reads, so that the survey has to resume within a topic.
 #[tokio::test]
 async fn groups_beyond_the_limit_are_counted_as_left_out() {

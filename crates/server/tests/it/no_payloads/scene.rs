@@ -32,6 +32,9 @@ impl Scene {
         let names = [
             ("job_queue", "q"),
             ("job_queue", "dead"),
+            ("job_queue", "down"),
+            ("limit", "m"),
+            ("queue", "down"),
             ("queue", "q"),
             ("queue", "plain"),
             ("topic", "t"),
@@ -46,6 +49,7 @@ impl Scene {
         scene.plant_steps().await;
         scene.plant_relatives().await;
         scene.plant_messages().await;
+        scene.plant_outage().await;
         scene
             .post("jobQueues/q:schedule", json!({ "expression": "0 0 29 2 *", "job": { "data": SECRET } }))
             .await;
@@ -135,6 +139,21 @@ impl Scene {
         }
         let batch = self.post("jobBatches", json!({ "final_job": { "queue": "q", "data": SECRET } })).await;
         self.add("job_batch", &batch["batch"]["id"]);
+    }
+
+    /// Opens a group's circuit breaker, in a queue that also has a limit and a held group.
+    async fn plant_outage(&self) {
+        let limit = json!({ "max": 9, "per": "1h", "per_group": true });
+        self.locked.call(ADMIN, "PUT /v1/limits/m", limit).await.ok();
+        self.post("limits/m:hold", json!({ "group_id": "b", "delay": "1h" })).await;
+        self.post("jobQueues?queue_id=down", json!({ "limit": "m", "circuit_breaker": { "failures": 2 } }))
+            .await;
+        self.post("jobQueues/down:send", json!({ "jobs": vec![json!({ "group": { "id": "a" } }); 2] })).await;
+        let fetched = self.post("jobQueues/down:fetch", json!({ "max_jobs": 2 })).await;
+        let jobs =
+            [0, 1].map(|index| fenced(&fetched["jobs"][index], json!({ "output": { "message": SECRET } })));
+        let failed = self.post("jobQueues/down:fail", json!({ "jobs": jobs })).await;
+        assert!(failed["refunded_ids"].is_array(), "{failed}");
     }
 
     async fn plant_messages(&mut self) {

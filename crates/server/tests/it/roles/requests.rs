@@ -13,11 +13,20 @@ const QUEUE_PATTERN: &str = "[A-Za-z0-9_.~-]";
 /// A filter on the dead letters of the queue in the path.
 const READS_NO_QUEUE: &str = "source_queue";
 
-/// A place in a request that names a queue.
+/// A place in a request that names a queue or a limit.
 #[derive(Debug)]
 pub(super) enum Field {
     Parameter(&'static str),
     Body(Vec<&'static str>),
+}
+
+impl Field {
+    pub(super) fn names_limit(&self) -> bool {
+        match self {
+            Self::Parameter(name) => *name == "limit",
+            Self::Body(path) => path.ends_with(&["limit"]),
+        }
+    }
 }
 
 pub(super) struct Operation {
@@ -88,7 +97,7 @@ impl Operation {
     /// Follows the rules that a schema does not state.
     fn complete(&self, body: &mut Value) {
         match self.id {
-            "jobQueues.hold" => body["clear"] = json!(true),
+            "jobQueues.hold" | "limits.hold" => body["clear"] = json!(true),
             "jobQueues.schedule" => body["expression"] = json!("0 0 1 1 *"),
             "jobQueues.updateJobs" => body["id"] = json!(ID),
             "jobs.cancel" | "jobs.find" | "jobs.retry" => body["ids"] = json!([ID]),

@@ -24,6 +24,7 @@ impl Scene {
 
     /// Gives a job queue and its plain queue one of everything that is listed.
     pub(super) async fn fill(&self, queue: &str, worker: &str) {
+        self.set_limit(queue).await;
         self.post(&format!("jobQueues/{queue}:send"), json!({ "jobs": [{ "id": ID }] })).await;
         let fetch = json!({ "worker": { "id": worker, "host": queue, "process_id": 1 }, "fetch_number": 1 });
         self.post(&format!("jobQueues/{queue}:fetch"), fetch).await;
@@ -31,6 +32,11 @@ impl Scene {
         self.post("jobs:flow", json!({ "jobs": [{ "ref": "a", "queue": queue }] })).await;
         self.post("jobBatches", json!({ "final_job": { "queue": queue } })).await;
         self.post(&format!("queues/{queue}-plain:send"), json!({ "events": [event("1")] })).await;
+    }
+
+    pub(super) async fn set_limit(&self, name: &str) {
+        let settings = json!({ "max": 9, "per": "1h", "per_group": true });
+        self.0.call(ADMIN, &format!("PUT /v1/limits/{name}"), settings).await.ok();
     }
 
     /// Fails the job `ID` of a queue into `own-dead`.

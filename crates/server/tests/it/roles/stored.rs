@@ -9,7 +9,9 @@ use super::scene::{Scene, assert_denied};
 use crate::access::ADMIN;
 
 fn sender() -> Value {
-    json!({ "role": "sender", "queues": ["own*", "admin"], "allow": ["signal"], "no_payloads": true })
+    json!({
+        "role": "sender", "queues": ["own*", "admin"], "limits": ["m"], "allow": ["signal"], "no_payloads": true,
+    })
 }
 
 #[tokio::test]
@@ -25,6 +27,8 @@ async fn an_invalid_grant_names_its_field_and_creates_no_key() {
         ("queues", json!({ "role": "viewer", "queues": vec!["a"; 101] })),
         ("queues[0]", json!({ "role": "viewer", "queues": [""] })),
         ("queues[1]", json!({ "role": "viewer", "queues": ["a*", "*a"] })),
+        ("limits", json!({ "role": "viewer", "limits": ["a"] })),
+        ("limits[0]", json!({ "role": "viewer", "queues": ["a"], "limits": ["*a"] })),
         ("allow", json!({ "role": "viewer", "allow": ["cancel"] })),
         ("allow[0]", json!({ "role": "sender", "allow": ["delete"] })),
         ("no_payloads", json!({ "role": "worker", "no_payloads": true })),
@@ -61,7 +65,10 @@ async fn a_version_that_does_not_know_all_of_a_grant_gives_it_no_rights() {
     let secret = scene.0.key(sender()).await;
     let engine = &scene.0.server.engine;
     let mut stored = engine.access_keys().await.expect("keys are read").remove(0);
-    assert_eq!(stored.scopes, ["role:sender", "queue:own*", "queue:admin", "allow:signal", "no_payloads"]);
+    assert_eq!(
+        stored.scopes,
+        ["role:sender", "queue:own*", "queue:admin", "limit:m", "allow:signal", "no_payloads"]
+    );
     // Version 0.4.0 derives all rights in this way, and refuses a record with any field but its nine.
     assert_eq!(stored.scopes.iter().find_map(|word| Scope::named(word)), None);
     assert_eq!(json!(stored).as_object().expect("an object").len(), 9);

@@ -5,7 +5,7 @@ pub(super) const ON_QUEUES: &[(&str, &str)] = &[
     (
         "sender signal cancel worker viewer operator",
         "credential.get health jobBatches.get jobFlows.get jobQueues.get jobs.find jobs.follow jobs.get
-         jobs.steps jobs.why openapi queues.get ready regions.list",
+         jobs.steps jobs.why limits.get openapi queues.get ready regions.list",
     ),
     (
         "sender signal cancel worker",
@@ -25,18 +25,19 @@ pub(super) const ON_QUEUES: &[(&str, &str)] = &[
         "worker viewer operator",
         "deadLetters.list demand.get failures.list features.list jobBatches.list jobFlows.list
          jobQueues.blockedKeys jobQueues.find jobQueues.groups jobQueues.list jobSchedules.list
-         jobs.callChildren jobs.children jobs.parents messages.data messages.get messages.locate
+         jobs.callChildren jobs.children jobs.parents limits.list messages.data messages.get messages.locate
          messages.why metrics overview.get queues.list queues.peek queues.statistics queues.why
          workers.list",
     ),
     (
         "worker operator",
         "jobBatches.retry jobQueues.hold jobQueues.pauseSchedule jobQueues.resume jobQueues.resumeSchedule
-         jobQueues.retry jobs.cancel jobs.retry jobs.wake",
+         jobQueues.retry jobs.cancel jobs.retry jobs.wake limits.hold",
     ),
     (
         "operator",
-        "deadLetters.redrive deadLetters.replay failures.retry jobQueues.redrive queues.pause queues.resume",
+        "deadLetters.redrive deadLetters.replay failures.retry jobQueues.closeBreaker jobQueues.redrive
+         queues.pause queues.resume",
     ),
 ];
 
@@ -60,10 +61,10 @@ pub(super) const ELSEWHERE: &[(&str, &str)] = &[
          environments.listAll failures.delete groups.create groups.deadLetters.delete groups.delete
          groups.failures.delete groups.purge groups.update jobQueues.delete jobQueues.deleteJobs
          jobQueues.purge jobQueues.subscribe jobQueues.unsubscribe jobs.supervise keys.create keys.export
-         keys.import keys.list keys.revoke messages.delete partitions.delete queues.delete queues.purge
-         queues.update servers.list signingSecret.get signingSecret.rotate subscriptions.create
-         subscriptions.delete subscriptions.update topics.ack topics.create topics.delete topics.extend
-         topics.lease topics.nack topics.publish topics.purge topics.relocate topics.send topics.settle
-         topics.update triggers.create triggers.delete",
+         keys.import keys.list keys.revoke limits.delete limits.set messages.delete partitions.delete
+         queues.delete queues.purge queues.update servers.list signingSecret.get signingSecret.rotate
+         subscriptions.create subscriptions.delete subscriptions.update topics.ack topics.create
+         topics.delete topics.extend topics.lease topics.nack topics.publish topics.purge topics.relocate
+         topics.send topics.settle topics.update triggers.create triggers.delete",
     ),
 ];

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::LazyLock;
 
 use millpond_api::failures::ERROR_ID_BYTES;
-use millpond_rules::evidence::{Attempt, Trail};
+use millpond_rules::evidence::{Attempt, Trail, error_group};
 use millpond_rules::queue::DeliveryRow;
 use millpond_rules::time::Timestamp;
 use sha2::{Digest as _, Sha256};
@@ -19,31 +19,9 @@ const GROUPS_MAX: usize = 100;
 /// The number of messages listed per group: when all groups are returned, and when only one is.
 const LISTED: usize = 5;
 const LISTED_ALONE: usize = 100;
-/// The endings of words after which a short number names the kind of error.
-const CODE_WORDS: [&str; 6] = ["code", "errno", "error", "http", "signal", "status"];
-
-/// Replaces each word that contains a digit with `#`, unless it is a status code or an error's code. A word includes
-/// `-`, `_`, `.` and `@` between its characters, so a UUID or a decimal is one word. Mail addresses are masked too.
-fn mask(summary: &str) -> String {
-    let is_inner = |own: char| matches!(own, '-' | '_' | '.' | '@');
-    let (mut masked, mut rest, mut previous) = (String::new(), summary, "");
-    while let Some(start) = rest.find(char::is_alphanumeric) {
-        let (gap, tail) = rest.split_at(start);
-        let end = tail.find(|own: char| !own.is_alphanumeric() && !is_inner(own)).unwrap_or(tail.len());
-        let word = tail[..end].trim_end_matches(is_inner);
-        let is_code = masked.ends_with(" [code")
-            || word.len() <= 5
-                && CODE_WORDS.iter().any(|known| previous.to_ascii_lowercase().ends_with(known));
-        let varies = word.contains(|own: char| own.is_ascii_digit() || own == '@');
-        masked.extend([gap, if varies && !is_code && previous != "trigger" { "#" } else { word }]);
-        rest = &tail[word.len()..];
-        previous = word;
-    }
-    masked + rest
-}
 
 fn error_of(trail: &Trail) -> Option<String> {
-    trail.attempts.last().and_then(Attempt::summary).map(mask)
+    trail.attempts.last().and_then(Attempt::summary).map(error_group)
 }
 
 /// Returns the ID of the group to which a failure belongs. It is the same in every queue and on every server.
@@ -110,30 +88,5 @@ impl Groups {
         Object::default()
             .put("group_count", groups.len())
             .list("groups", groups.into_iter().take(GROUPS_MAX).map(render))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::mask;
-
-    #[test]
-    fn numbers_and_ids_are_masked_but_status_codes_are_not() {
-        for (summary, masked) in [
-            ("order 1234 not found.", "order # not found."),
-            ("user 0b9e7c1a-aaaa-4bcd-8def-0123456789ab: gone", "user #: gone"),
-            ("timed out after 1.5s (10.0.0.7:5432)", "timed out after # (#:#)"),
-            ("no mailbox for ada@example.com", "no mailbox for #"),
-            ("HTTP 503 from trigger v2-mail: busy", "HTTP 503 from trigger v2-mail: busy"),
-            ("exit code 2: error 123456", "exit code 2: error #"),
-            ("SMTPError: 451 4.7.1", "SMTPError: 451 #"),
-            (
-                "stream 7 closed [code ERR_HTTP2_STREAM_ERROR]",
-                "stream # closed [code ERR_HTTP2_STREAM_ERROR]",
-            ),
-            ("größe 7 €", "größe # €"),
-        ] {
-            assert_eq!(mask(summary), masked);
-        }
     }
 }

@@ -111,8 +111,27 @@ pub(crate) async fn hold(
     body: Body,
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
-    let until = job_input::hold(&request::HOLD.parse(&body)?)?;
-    show(app, target, requests::hold_job_queue(queue_of(target)?, until)).await
+    let body = request::limit::HOLD_QUEUE.parse(&body)?;
+    let until = job_input::hold(&body)?;
+    let queue = queue_of(target)?;
+    let hold = match (body.get("group_id").boxed(), body.get("limit").flag()) {
+        (Some(_), true) => return Err(job_input::excluded("limit", "group_id")),
+        (Some(group), false) => requests::hold_job_group(queue, group, until),
+        (None, true) => requests::hold_limit_of(queue, until),
+        (None, false) => requests::hold_job_queue(queue, until),
+    };
+    show(app, target, hold).await
+}
+
+pub(crate) async fn close_breaker(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let group = request::limit::CLOSE_BREAKER.parse(&body)?.get("group_id").boxed();
+    show(app, target, requests::close_breaker(queue_of(target)?, group)).await
 }
 
 pub(crate) async fn delete(

@@ -76,13 +76,10 @@ async fn settle(
     body: &Parsed<'_>,
     action: JobAction,
 ) -> Result<Response, ApiError> {
-    let ids = submit_in_place(
-        app,
-        target,
-        requests::settle_jobs(queue_of(target)?, job_input::settle(body, action)),
-    )
-    .await?;
-    Ok(respond(&JobsAffected { ids: uuids(ids) }))
+    let settle = requests::settle_jobs_with_refunds(queue_of(target)?, job_input::settle(body, action));
+    let (ids, refunded) = submit_in_place(app, target, settle).await?;
+    let refunded_ids = (!refunded.is_empty()).then(|| uuids(refunded));
+    Ok(respond(&JobsAffected { ids: uuids(ids), refunded_ids }))
 }
 
 pub(crate) async fn complete(
