@@ -20,6 +20,7 @@ mod entries;
 mod full_disk;
 mod history;
 mod ledger;
+pub(crate) mod limits;
 mod liveness;
 mod parent_failures;
 pub(crate) mod pools;

@@ -134,6 +134,14 @@ pub fn run_calls(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Fa
     simulate::<jobs::calls::World>(seed, trace, "calls_keep")
 }
 
+/// Runs the simulation of named limits, holds and circuit breakers for a seed.
+///
+/// # Errors
+/// The broken guarantee.
+pub fn run_limits(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
+    simulate::<jobs::limits::World>(seed, trace, "breakers_keep")
+}
+
 /// Runs the simulation of declarations and batch uploads for a seed.
 ///
 /// # Errors

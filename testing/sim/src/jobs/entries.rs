@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_rules::id::QueueNumber;
-use millpond_rules::job::{GroupCounts, JobId, JobRef, JobState, JobValue, Policy, Resumption, StepKind};
+use millpond_rules::job::{
+    Aside, GroupCounts, JobId, JobRef, JobState, JobValue, Policy, Resumption, StepKind,
+};
 use millpond_rules::record::Record;
 
 use super::rates;
@@ -28,8 +30,9 @@ pub(super) fn lane(job: &Job) -> Option<String> {
     let group = job.row.group.as_ref();
     let key = match job.policy {
         Policy::KeyStrictFifo => return Some(format!("lane/{}\u{1}", job.key())),
+        _ if matches!(job.aside(), Some(Aside::Cost(_))) => return None,
         Policy::Singleton | Policy::Stately => job.key(),
-        _ if job.is_fair || job.row.needs_current_worker() || job.row.behind => "",
+        _ if job.is_fair || job.row.needs_current_worker() || job.row.behind || job.aside().is_some() => "",
         _ => group.map(|_| "")?,
     };
     let (id, tier) = group.map_or(("", ""), |group| (&group.id, group.tier.as_deref().unwrap_or_default()));
@@ -47,6 +50,16 @@ pub(super) fn is_parked(job: &Job, stored: &Stored) -> bool {
         let mark = key(job, format_args!("parked/{group}\u{1}{}", &lane["lane/".len()..lane.len() - 1]));
         stored.entries.contains_key(&*mark)
     })
+}
+
+/// Returns the prefix of the entry of a job that a limit or a hold keeps out of the ready index.
+fn aside(job: &Job) -> Option<String> {
+    match job.aside()? {
+        Aside::Cost(cost) => Some(format!("aside/cost/{cost:016x}/")),
+        Aside::Hold => Some(format!("aside/group/hold/{}\u{1}", job.group()?)),
+        Aside::Room => Some(format!("aside/group/room/{}\u{1}", job.group()?)),
+        Aside::Ungrouped => None,
+    }
 }
 
 fn place_in_lane(job: &Job) -> u64 {
@@ -187,6 +200,10 @@ impl Expected {
         if job.policy == Policy::KeyStrictFifo {
             is_head = job.holds_key() || is_head && !stored.sharing_key(job).any(Job::holds_key);
         }
+        if let Some(prefix) = aside(job) {
+            is_head = false;
+            self.index(ordered(job, prefix), job)?;
+        }
         if job.row.resumption == Some(Resumption::Apart) {
             self.count(key(job, "resumed_count/"));
             if is_head {
@@ -226,7 +243,7 @@ pub(super) fn check(stored: &Stored) -> Verdict {
         }
         let queue = QueueNumber(u32::from_str_radix(&key[..8], 16).unwrap_or(u32::MAX));
         let kind = key.split('/').nth(1).unwrap_or_default();
-        if queue == QueueNumber::NONE && ["awaiting", "call", "chore", "outcome"].contains(&kind) {
+        if queue == QueueNumber::NONE && ["awaiting", "call", "chore", "limit", "outcome"].contains(&kind) {
             continue;
         }
         if stored.name_of(queue).is_none() {
@@ -241,6 +258,8 @@ pub(super) fn check(stored: &Stored) -> Verdict {
             JobValue::Forward(_) | JobValue::Page(_) | JobValue::Sample(_) | JobValue::Sources(_)
         ) && ![
             "called",
+            "held",
+            "hold_ends",
             "journal",
             "skipped",
             "source_journal",

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use millpond_rules::LeaseKey;
 use millpond_rules::id::{QueueNumber, Sequence};
-use millpond_rules::job::{JobBatchRow, JobId, JobQueueRow, JobRow, JobState, JobValue, Policy, ScheduleRow};
+use millpond_rules::job::{
+    Aside, JobBatchRow, JobId, JobQueueRow, JobRow, JobState, JobValue, Policy, ScheduleRow,
+};
 use millpond_rules::queue::{CountersRow, DeliveryRow, DeliveryState, MessageContent};
 use millpond_rules::record::Record;
 use millpond_rules::time::Timestamp;
@@ -51,6 +53,10 @@ impl Job {
 
     pub(super) fn is_ready(&self) -> bool {
         self.delivery.state == DeliveryState::Ready
+    }
+
+    pub(super) fn aside(&self) -> Option<Aside> {
+        self.row.aside.filter(|_| self.is_ready())
     }
 
     /// Returns its lease, if it is active.

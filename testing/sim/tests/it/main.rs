@@ -9,6 +9,7 @@ mod driven;
 mod evidence;
 mod fan_out;
 mod jobs;
+mod limits;
 #[cfg(feature = "planted-faults")]
 mod planted;
 mod pools;

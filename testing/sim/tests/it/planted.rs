@@ -2,8 +2,8 @@
 
 use millpond_rules::planted::PlantedFault;
 use millpond_sim::{
-    Trace, run, run_apps, run_calls, run_fan_out, run_jobs, run_pools, run_steps, run_streams, run_tasks,
-    run_transactions, run_workers,
+    Trace, run, run_apps, run_calls, run_fan_out, run_jobs, run_limits, run_pools, run_steps, run_streams,
+    run_tasks, run_transactions, run_workers,
 };
 
 /// The number of seeds within which a fault must be detected.
@@ -47,6 +47,8 @@ fn first_seed_that_fails(fault: PlantedFault) -> Option<(u64, String)> {
             run_tasks(seed, Trace::default()).err()
         } else if PlantedFault::CALLS.contains(&fault) {
             run_calls(seed, Trace::default()).err()
+        } else if PlantedFault::LIMITS.contains(&fault) || PlantedFault::BREAKERS.contains(&fault) {
+            run_limits(seed, Trace::default()).err()
         } else if in_transactions {
             run_transactions(seed, Trace::default()).err()
         } else {
@@ -100,6 +102,12 @@ fn every_planted_fault_of_calls_is_found() {
 #[test]
 fn every_planted_fault_of_streams_is_found() {
     assert_found(&PlantedFault::STREAMS);
+}
+
+#[test]
+fn every_planted_fault_of_limits_and_breakers_is_found() {
+    assert_found(&PlantedFault::LIMITS);
+    assert_found(&PlantedFault::BREAKERS);
 }
 
 fn assert_found(faults: &[PlantedFault]) {

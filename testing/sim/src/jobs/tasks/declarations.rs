@@ -112,7 +112,7 @@ impl World {
 
     pub(super) fn ensure_queues(&mut self) -> Verdict {
         let queues = [QUEUE, FINAL].map(|name| lasting(name, QueueOptions::default())).into();
-        let declare = Declare { worker: None, mode: DeclareMode::Ensure, queues };
+        let declare = Declare { worker: None, mode: DeclareMode::Ensure, queues, limits: Vec::new() };
         self.job_request(JobCommand::Declare(Box::new(declare))).map(drop)
     }
 
@@ -132,6 +132,7 @@ impl World {
             && self.stored.jobs.values().any(|job| *job.queue == *QUEUE && job.state().is_queued());
         let may_refuse = kind.0 != self.model.kind.0 && (is_busy || may_cancel);
         match self.job_request(JobCommand::Declare(Box::new(Declare {
+            limits: Vec::new(),
             worker: None,
             mode,
             queues: vec![declared],

@@ -1,0 +1,42 @@
+//! Runs the simulation of limits, holds and breakers. `SIM_SEED=n` runs one seed and prints the end of its trace on failure.
+
+use millpond_sim::run_limits;
+
+use crate::driven::{assert_replays, assert_seeds_pass};
+
+const SEEDS_BY_DEFAULT: u64 = 12;
+
+const EVENTS: &[&str] = &[
+    "batches",
+    "breakers of groups",
+    "breakers of queues",
+    "calls",
+    "changed maximums",
+    "closed breakers",
+    "counted failures",
+    "crashes",
+    "expired breakers",
+    "free resumes",
+    "full windows",
+    "full windows of groups",
+    "probes",
+    "refunded attempts",
+    "refunded timeouts",
+    "refunded tries",
+    "refused costs",
+    "single attempts",
+    "waits for a higher maximum",
+    "waits for a hold",
+    "waits for a key",
+    "waits for a worker",
+];
+
+#[test]
+fn limits_and_breakers_keep_their_guarantees_under_faults() {
+    assert_seeds_pass(run_limits, SEEDS_BY_DEFAULT, EVENTS);
+}
+
+#[test]
+fn a_seed_replays_the_same_run_of_limits() {
+    assert_replays(run_limits);
+}
