@@ -1,5 +1,5 @@
 -- Send-only roles, checks of null arguments, job IDs without hyphens, and a version that a schema-only copy keeps.
--- Batches of jobs can be created and filled.
+-- Batches of jobs can be created and filled. Jobs have a cost, and the view `limits` is new.
 -- The view `job_queues` gains `count_resumes` of both rate limits. No table of jobs is locked.
 
 -- An attempt ends before PostgreSQL would abort a reader of these views for a deadlock.
@@ -9,6 +9,7 @@ begin
     for attempt in 1..20 loop
         begin
             alter view job_queues set (security_barrier);
+            alter view jobs set (security_barrier);
             alter view allowed_pg_boss_sends reset (security_barrier);
             exit;
         exception when lock_not_available or deadlock_detected then
@@ -591,7 +592,7 @@ language sql immutable as $$
     select array['dead_letter', 'debounce', 'delay', 'delete_after', 'expire_in', 'group', 'heartbeat', 'id', 'priority', 'retention',
                  'retry_backoff', 'retry_delay', 'retry_delay_max', 'retry_limit', 'singleton_key', 'start_at', 'throttle',
                  'on_complete', 'rerun_lost', 'retry_factor_permille', 'dedup_key', 'dedup_window', 'trace_context',
-                 'debounce_delay', 'debounce_delay_max', 'on_failure', 'on_failure_task']
+                 'debounce_delay', 'debounce_delay_max', 'on_failure', 'on_failure_task', 'cost']
 $$;
 -- End of generated text.
 
@@ -608,6 +609,7 @@ begin
         value := case
             when field = 'retry_limit' then to_jsonb(option_integer(job, field, 0, 2147483647))
             when field = 'retry_factor_permille' then to_jsonb(option_integer(job, field, 1000, 1000000))
+            when field = 'cost' then to_jsonb(option_integer(job, field, 0, 1000000000000))
             when field in ('retry_backoff', 'rerun_lost') then to_jsonb(option_boolean(job, field))
             when field in ('retry_delay', 'retry_delay_max', 'delete_after') then to_jsonb(job_millis(job, field, 0, 3155760000))
             when field = 'retention' then to_jsonb(job_millis(job, field, 1, 3155760000))
@@ -615,7 +617,7 @@ begin
             when field in ('dead_letter', 'on_complete', 'on_failure', 'on_failure_task')
                 then to_jsonb(job_text(job -> field, 'option ' || field, 255)) end;
         -- For these, null clears the queue's setting.
-        if value is not null or field in ('dead_letter', 'heartbeat', 'on_complete', 'on_failure', 'on_failure_task',
+        if value is not null or field in ('cost', 'dead_letter', 'heartbeat', 'on_complete', 'on_failure', 'on_failure_task',
                                           'retry_delay_max', 'retry_factor_permille') then
             options := options || jsonb_build_object(field, value);
         end if;
@@ -623,6 +625,29 @@ begin
     return options;
 end $$;
 -- End of generated text.
+
+-- Generated from sql/functions/check_job_cost.sql
+-- Refuses a cost above the maximum of the queue's limit. Like `job_queue`, it reads only the start of the queue's record.
+create or replace function check_job_cost(target integer, queue text, cost bigint) returns void
+language plpgsql volatile as $$
+declare
+    number bigint := (job_queue(target, queue, 'queue')).number;
+    limit_name pg_catalog.text;
+    highest bigint;
+begin
+    select split_part(split_part(split_part(substr(r.value, 1, 400), '"settings":', 1), '"limit":"', 2), '"', 1) into limit_name
+        from record r where r.environment = target and r.key = 'job_queue/' || lpad(to_hex(number), 8, '0');
+    select (record_json(r.value) #>> '{limit,settings,max}')::bigint into highest
+        from record r where r.environment = target and r.key = 'limit/' || limit_name;
+    if cost > highest then
+        raise exception using errcode = '22023', message = format(
+            'option cost is %s: it has to be at most %s, the max of the limit %L', cost, highest, limit_name);
+    end if;
+end $$;
+-- End of generated text.
+
+revoke all on function check_job_cost from public;
+select revoke_defaults('function check_job_cost');
 
 -- Generated from sql/functions/check_job_fits.sql
 -- Checks the rules for a `NewJob` that depend on its queue.
@@ -637,6 +662,9 @@ begin
     elsif job ? 'debounce_delay' and policy not in ('standard', 'singleton', 'key_strict_fifo') then
         raise exception using errcode = '22023', message = format(
             'option debounce_delay is not allowed in the %s queue %L: its policy has to be standard, singleton or key_strict_fifo', policy, queue);
+    end if;
+    if job #>> '{options,cost}' is not null then
+        perform check_job_cost(target, queue, (job #>> '{options,cost}')::bigint);
     end if;
     foreach field in array array['dead_letter', 'on_complete', 'on_failure'] loop
         other := job -> 'options' ->> field;
@@ -708,7 +736,8 @@ cross join lateral (
            case when not r.stored ? 'source' then coalesce(r.stored #>> '{batch,member}', r.stored #>> '{batch,final}')::uuid end as batch_id,
            r.stored ->> 'task' as task, r.settings ->> 'on_failure' as on_failure, r.settings ->> 'on_failure_task' as on_failure_task,
            case when not r.stored ? 'source' then r.stored #>> '{caller,queue}' end as caller_queue,
-           case when not r.stored ? 'source' then (r.stored #>> '{caller,id}')::uuid end as caller_id
+           case when not r.stored ? 'source' then (r.stored #>> '{caller,id}')::uuid end as caller_id,
+           (r.settings ->> 'cost')::bigint as cost
     from (select t.* from delivery t
         where t.environment = q.environment and t.sequence = i.sequence offset 0) d
     cross join lateral (select t.stored, '{"retry_limit": 2, "retry_delay": 0, "retry_backoff": false, "expire_in": 900000, "retention": 1209600000, "delete_after": 604800000}'
@@ -747,7 +776,10 @@ select q.environment_name as environment, q.name as queue, queue_uid(q.uid) as u
             then (j.stored ->> 'rate_skips_resumes')::boolean is not true end as rate_limit_count_resumes,
        case when j.stored ->> 'group_rate_limit' is not null
             then (j.stored ->> 'group_rate_skips_resumes')::boolean is not true end as group_rate_limit_count_resumes,
-       j.stored #>> '{settings,on_failure}' as on_failure, j.stored #>> '{settings,on_failure_task}' as on_failure_task
+       j.stored #>> '{settings,on_failure}' as on_failure, j.stored #>> '{settings,on_failure_task}' as on_failure_task,
+       (j.stored #>> '{settings,cost}')::bigint as cost, j.stored ->> 'limit' as limit_name,
+       (j.stored #>> '{circuit_breaker,failures}')::integer as circuit_breaker_failures,
+       duration((j.stored #>> '{circuit_breaker,max_open}')::bigint) as circuit_breaker_max_open
 from allowed_queues q
 cross join lateral (select record_json(r.value) -> 'job_queue' as stored from record r
     where r.environment = q.environment and r.key = 'job_queue/' || lpad(to_hex(q.number), 8, '0') offset 0) j
@@ -1089,7 +1121,40 @@ $$;
 revoke all on function new_batch_job, put_job_batch, create_job_batch, add_to_job_batch from public;
 select revoke_defaults('function new_batch_job, put_job_batch, create_job_batch, add_to_job_batch');
 
--- Roles that already have access to an environment get the new functions.
+-- Generated from sql/views/limits.sql
+create or replace view limits with (security_barrier) as
+select e.name as environment, l.stored ->> 'name' as limit_name,
+       (l.stored #>> '{settings,max}')::bigint as max, duration((l.stored #>> '{settings,per}')::bigint) as per,
+       (l.stored #>> '{settings,per_group}')::boolean as per_group, (l.stored #>> '{settings,count_resumes}')::boolean as count_resumes,
+       at((l.stored ->> 'held_until')::bigint) as held_until
+from environment e
+cross join lateral (select record_json(r.value) -> 'limit' as stored from record r
+    where r.environment = e.number and r.key >= 'limit/' and r.key < 'limit0' offset 0) l
+where e.number = any (array(select allowed_environments(current_user))) and (l.stored ->> 'is_deleted')::boolean is not true
+offset 0;
+comment on view limits is 'Named rate limits, which job queues share.';
+-- End of generated text.
+
+select revoke_defaults('limits');
+
+-- Generated from sql/functions/grant_objects.sql
+-- Grants what every role with access to an environment needs.
+create or replace function grant_objects(role name) returns void
+language plpgsql volatile as $$
+declare
+    granted pg_catalog.text;
+begin
+    execute format('grant usage on schema %I to %I', @name@, role);
+    foreach granted in array public_functions() loop
+        execute format('grant execute on function %I.%s to %I', @name@, granted, role);
+    end loop;
+    execute format('grant select on queues, messages, deliveries, dead_letters, stats, refused, job_queues, jobs, job_schedules, queue_statistics, '
+        || 'batches, environments, limits, pg_boss_job, pg_boss_queue, pg_boss_schedule, pg_boss_queue_stats, pg_boss_version, '
+        || 'allowed_pg_boss_scans, allowed_pg_boss_sends to %I', role);
+end $$;
+-- End of generated text.
+
+-- Roles that already have access to an environment get the new objects.
 select grant_objects(r.rolname) from pg_roles r where r.oid in (select a.grantee from pg_type t, aclexplode(t.typacl) a
     where t.typnamespace = (select n.oid from pg_namespace n where n.nspname = @name@) and t.typname ~ '^environment_[0-9]+$'
         and a.grantee <> t.typowner);

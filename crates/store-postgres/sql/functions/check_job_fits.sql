@@ -11,6 +11,9 @@ begin
         raise exception using errcode = '22023', message = format(
             'option debounce_delay is not allowed in the %s queue %L: its policy has to be standard, singleton or key_strict_fifo', policy, queue);
     end if;
+    if job #>> '{options,cost}' is not null then
+        perform check_job_cost(target, queue, (job #>> '{options,cost}')::bigint);
+    end if;
     foreach field in array array['dead_letter', 'on_complete', 'on_failure'] loop
         other := job -> 'options' ->> field;
         if other = queue and (field <> 'on_failure' or job #>> '{options,on_failure_task}' is null) then

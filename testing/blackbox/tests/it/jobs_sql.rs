@@ -4,6 +4,7 @@ mod access;
 mod bad_input;
 mod batches;
 mod consistency;
+mod limits;
 mod options;
 mod sending;
 mod settling;
@@ -51,6 +52,11 @@ impl World {
     #[track_caller]
     fn post(&mut self, path: &str, body: &Value) -> Value {
         self.client.call("POST", &format!("/v1/{path}"), &[], Some(body)).expect(path)
+    }
+
+    #[track_caller]
+    fn put(&mut self, path: &str, body: &Value) -> Value {
+        self.client.call("PUT", &format!("/v1/{path}"), &[], Some(body)).expect(path)
     }
 
     #[track_caller]

@@ -8,11 +8,12 @@ use serde_json::json;
 use super::{ID, Session, World, text};
 
 const OTHER: &str = "orgs/default/projects/default/envs/other";
-const VIEWS: [&str; 8] = [
+const VIEWS: [&str; 9] = [
     "environments",
     "job_queues",
     "jobs",
     "job_schedules",
+    "limits",
     "pg_boss_job",
     "pg_boss_queue",
     "pg_boss_schedule",
@@ -41,6 +42,7 @@ fn calls(options: &str) -> Vec<String> {
 
 /// Puts a row into each view.
 fn fill(world: &mut World, prefix: &str) {
+    world.put(&format!("{prefix}limits/model"), &json!({"max": 1, "per": "1s"}));
     world.post(&format!("{prefix}jobQueues/q:send"), &json!({"jobs": [{"data": 1}]}));
     world.post(
         &format!("{prefix}jobQueues/q:schedule"),

@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 use super::{World, assert_fields};
 
 /// The fields that the views show under other names.
-const COLUMNS: [(&str, &str); 9] = [
+const COLUMNS: [(&str, &str); 11] = [
+    ("circuit_breaker", "circuit_breaker_failures"),
     ("debounce", "throttled_at"),
     ("debounce_delay", "start_at"),
     ("debounce_delay_max", "start_at"),
@@ -13,6 +14,7 @@ const COLUMNS: [(&str, &str); 9] = [
     ("delay", "start_at"),
     ("group", "group_id"),
     ("group_rate_limit", "group_rate_limit_max"),
+    ("limit", "limit_name"),
     ("rate_limit", "rate_limit_max"),
     ("throttle", "throttled_at"),
 ];
@@ -41,6 +43,7 @@ fn every_option_that_a_queue_passes_on_is_stored() {
         "dead_letter": "other", "delete_after": "61s", "expire_in": "62s", "heartbeat": "13s", "on_complete": "other",
         "rerun_lost": true, "retention": "64s", "retry_backoff": true, "retry_delay": "5s", "retry_delay_max": "66s",
         "retry_factor_permille": 1_500, "retry_limit": 7, "on_failure": "other", "on_failure_task": "clean_up",
+        "cost": 1_000_000_000_000_u64,
     });
     let names = |object: &Value| object.as_object().expect("an object").keys().cloned().collect::<Vec<_>>();
     let document = world.client.call("GET", "/openapi.json", &[], None).expect("it is served");
