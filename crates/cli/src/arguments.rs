@@ -22,6 +22,7 @@ use crate::commands::job::JobCommand;
 use crate::commands::job_queue::JobQueueCommand;
 use crate::commands::key::KeyCommand;
 use crate::commands::lease::Lease;
+use crate::commands::limit::LimitCommand;
 use crate::commands::message::MessageCommand;
 use crate::commands::npm::Referral;
 use crate::commands::peek::Peek;
@@ -119,6 +120,9 @@ pub(crate) enum Command {
     Key(KeyCommand),
     /// Lease messages from a queue or consumer group
     Lease(Lease),
+    /// Manage named rate limits, which job queues share
+    #[command(subcommand)]
+    Limit(LimitCommand),
     /// Show or delete a single message or job
     #[command(subcommand)]
     Message(MessageCommand),

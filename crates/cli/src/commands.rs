@@ -23,6 +23,7 @@ pub(crate) mod job_queue;
 pub(crate) mod key;
 mod kind;
 pub(crate) mod lease;
+pub(crate) mod limit;
 pub(crate) mod message;
 mod moved;
 pub(crate) mod npm;

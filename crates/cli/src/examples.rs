@@ -14,6 +14,7 @@ millpond work mail --exec cat --drain
 const EXAMPLES: &str = r#"millpond ack mail msg_…@1048577
 millpond alert set --email ops@example.com --webhook https://example.com/alerts
 millpond alert watch --queue mail --backlog 10000 --retry-depth 5
+millpond alert watch --breaker --failed-jobs 10 --no-worker 5m
 millpond alert unwatch --queue mail
 millpond alert show
 millpond alert test
@@ -108,10 +109,13 @@ millpond job-queue groups imports
 millpond job-queue show reports
 millpond job-queue update reports --set expire_in=1h --unset heartbeat
 millpond job-queue update reports --rate-limit 5/1s --concurrency-max none
+millpond job-queue update reports --limit model --set cost=500 --circuit-breaker true
 millpond job-queue update reports --reset retry_limit,rate_limit
 millpond job-queue pause reports
 millpond job-queue resume reports
 millpond job-queue hold reports --delay 10m
+millpond job-queue hold reports --group acme --clear
+millpond job-queue close-breaker reports
 millpond job-queue subscribe reports month.closed
 millpond job-queue unsubscribe reports month.closed
 millpond job-queue blocked-keys ledger
@@ -123,6 +127,12 @@ millpond key copy key_…
 millpond key revoke key_…
 millpond lease mail --max 10 --wait 20s
 millpond lease --topic orders --group billing
+millpond limit set model 90000/1m
+millpond limit set crm 100/10s --per-group true
+millpond limit list
+millpond limit show model
+millpond limit hold model --delay 30s
+millpond limit delete model
 millpond message show mail msg_…
 millpond message delete mail msg_…
 millpond nack mail msg_…@1048577 --delay 5m --error 'the mail server is down'

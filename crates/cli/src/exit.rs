@@ -193,6 +193,9 @@ fn refusal_advice(code: &ErrorCode) -> &'static str {
         ErrorCode::EventConflict => "give the new event its own --id",
         ErrorCode::EventNotFound => "use the UID (evt_…) that `millpond event list` shows",
         ErrorCode::KeyNotFound => "list keys with `millpond key list`",
+        ErrorCode::LimitNotFound => {
+            "list limits with `millpond limit list`, or create one with `millpond limit set`"
+        }
         ErrorCode::RateLimited => "slow down, or use a key with a higher --rate-limit",
         ErrorCode::SubscriptionAlreadyExists => "change it with `millpond subscription update`",
         ErrorCode::SubscriptionNotFound => "list subscriptions with `millpond subscription list`",

@@ -8,7 +8,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Get started", &["serve", "demo", "help"]),
     ("Send and process, on plain queues and job queues", &["queue", "send", "work"]),
     ("Inspect and repair", &["why", "doctor", "peek", "message", "dead", "stats", "dashboard", "pg"]),
-    ("Run jobs", &["job", "job-queue", "schedule", "workers"]),
+    ("Run jobs", &["job", "job-queue", "limit", "schedule", "workers"]),
     ("Lease messages in scripts", &["lease", "ack", "nack", "extend"]),
     ("Publish and subscribe", &["topic", "group", "publish", "event", "subscription"]),
     ("Push to apps", &["trigger", "deploy", "deployment", "signing-secret", "app", "rollback"]),

@@ -82,6 +82,7 @@ pub fn main() -> ExitCode {
         Command::JobQueue(command) => run(command.run()),
         Command::Key(command) => run(command.run()),
         Command::Lease(command) => run(command.run()),
+        Command::Limit(command) => run(command.run()),
         Command::Message(command) => run(command.run()),
         Command::Nack(command) => run(command.run()),
         Command::Peek(command) => run(command.run()),

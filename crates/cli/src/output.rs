@@ -160,8 +160,10 @@ pub(crate) fn settings<T: Serialize>(value: &T) -> Vec<(String, String)> {
 /// Formats one value of [`settings`].
 pub(crate) fn setting(name: &str, value: &serde_json::Value) -> String {
     match value.as_str() {
-        // A queue's ID can look like a duration.
-        Some(text) if name.starts_with("dead_letter") || name.starts_with("on_") => text.to_owned(),
+        // The name of a queue or limit can look like a duration.
+        Some(text) if name.starts_with("dead_letter") || name.starts_with("on_") || name == "limit" => {
+            text.to_owned()
+        }
         Some(text) => crate::value::duration(text).map_or_else(|_| text.to_owned(), duration),
         None => value.to_string(),
     }

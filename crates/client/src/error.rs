@@ -246,6 +246,7 @@ error_codes! {
     KeyLimit "key_limit",
     KeyNotFound "key_not_found",
     LeaseStale "lease_stale",
+    LimitNotFound "limit_not_found",
     MalformedJson "malformed_json",
     MessageDelayed "message_delayed",
     MessageLimit "message_limit",

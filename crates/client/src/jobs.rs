@@ -20,7 +20,7 @@
 //!
 //! | Request | After an unknown outcome |
 //! | --- | --- |
-//! | Reads, queue updates, holds, subscriptions, schedules, `supervise`, sealing or cancelling a batch | Retried, because they are idempotent |
+//! | Reads, queue updates, `set_limit`, holds, `close_breaker`, subscriptions, schedules, `supervise`, sealing or cancelling a batch | Retried, because they are idempotent |
 //! | `send`, `publish`, `flow`, creating or adding to a batch | Retried with the same job IDs, so each job is stored once |
 //! | Changes of state whose targets all have a lease generation | Retried, because they are fenced |
 //! | `report` with a `number` | Retried, because the server ignores a repeated number |
@@ -32,6 +32,7 @@
 //! To process jobs continuously, use a [`JobWorker`].
 
 mod batches;
+mod breakers;
 mod calls;
 mod flows;
 mod follow;
@@ -39,6 +40,7 @@ mod groups;
 mod input;
 mod job;
 mod limits;
+mod named_limits;
 mod queues;
 mod report;
 mod roster;
@@ -58,13 +60,15 @@ pub use self::batches::{
     BatchJob, FinalJob, JobBatch, JobBatchPage, JobBatchState, JobBatchStatus, MemberCounts, MembersAdded,
     MembersRetried, NewJobBatch,
 };
+pub use self::breakers::{Breaker, BreakerState, CircuitBreaker};
 pub use self::calls::{CallLink, ChildQuery, ChildState, JobCall, JobCaller, JobChild, JobChildPage};
 pub use self::flows::{Flow, FlowJob, FlowMember, JobReference, OnParentFailure, ParentOutput, SentFlow};
 pub use self::follow::{FollowError, FollowedJob, GapReason, JobEvent, JobEventType, JobNews};
 pub use self::groups::{JobGroupPage, JobGroupStatus};
 pub use self::input::{JobGroup, JobOptions, NewJob};
 pub use self::job::{FailureReason, Job, JobSettings, JobSource, JobState};
-pub use self::limits::{Hold, RateLimit};
+pub use self::limits::{HeldGroup, Hold, HoldScope, RateLimit};
+pub use self::named_limits::{Limit, LimitGroup, LimitSettings};
 pub use self::queues::{
     DeleteJobQueue, JobDeclaration, JobQueue, JobQueueSpec, JobQueueStatus, JobQueueUpdate, JobSubscription,
     NewJobQueue, Policy, Supervise,

@@ -20,6 +20,9 @@ pub struct Grant {
     /// The queues that it reaches, each a name, or a prefix and `*`. Default: all. An empty list is refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queues: Option<Vec<String>>,
+    /// With `queues`, the named limits that it reaches, each a name, or a prefix and `*`. Default: none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub limits: Vec<String>,
     /// What a sender may also do: `signal`, `cancel`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub allow: Vec<String>,

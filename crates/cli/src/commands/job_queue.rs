@@ -1,9 +1,10 @@
 //! `millpond job-queue`: job queue management.
 
+mod breaker;
 mod configure;
 mod declaration;
 mod groups;
-mod hold;
+pub(super) mod hold;
 mod limits;
 
 use clap::{Args, Subcommand};
@@ -27,13 +28,15 @@ use crate::output::{Table, count_of, fields, safe, when};
 pub(crate) enum JobQueueCommand {
     /// List the keys that failed jobs block in a key_strict_fifo queue
     BlockedKeys(Named),
+    /// Close a job queue's circuit breakers, so that its jobs start at once
+    CloseBreaker(breaker::Close),
     /// Create a job queue
     Create(Create),
     /// Delete a job queue with its jobs and schedules
     Delete(Delete),
     /// List the groups that have queued or active jobs, the largest backlog first
     Groups(groups::Groups),
-    /// Keep a job queue from starting jobs for a time
+    /// Keep a job queue, a group, or all queues of its limit from starting jobs for a time
     Hold(hold::Hold),
     /// List the job queues of an environment, with their counts
     List(List),
@@ -55,6 +58,7 @@ impl JobQueueCommand {
     pub(crate) async fn run(&self) -> Outcome {
         match self {
             JobQueueCommand::BlockedKeys(queue) => queue.blocked_keys().await,
+            JobQueueCommand::CloseBreaker(command) => command.run().await,
             JobQueueCommand::Create(command) => command.run().await,
             JobQueueCommand::Delete(command) => command.run().await,
             JobQueueCommand::Groups(command) => command.run().await,
@@ -236,9 +240,11 @@ pub(super) fn describe(queue: &JobQueue, more: &[(&str, String)]) -> String {
         ("warning", warning.to_owned()),
         ("paused", if status.paused { "yes" } else { "no" }.to_owned()),
         ("held until", status.held_until.map(when).unwrap_or_default()),
-        ("why", advice::status_sentence(&queue.id, status)),
-        ("events", queue.events.join(", ")),
+        ("limit held until", status.limit_held_until.map(when).unwrap_or_default()),
     ];
+    pairs.extend(status.held_groups.iter().map(hold::group_field));
+    pairs.extend(status.breakers.iter().map(|own| ("breaker", breaker::describe(own))));
+    pairs.extend([("why", advice::status_sentence(queue)), ("events", queue.events.join(", "))]);
     let spec = declaration::settings(queue);
     pairs.extend(spec.iter().map(|(name, value)| (name.as_str(), value.clone())));
     pairs.extend_from_slice(more);

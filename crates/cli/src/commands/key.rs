@@ -43,6 +43,10 @@ pub(crate) struct Create {
     #[arg(long = "queue", value_delimiter = ',', value_name = "PATTERN")]
     queues: Option<Vec<String>>,
 
+    /// With --queue, let the role use this named limit, or a prefix such as 'ocr-*'; can be repeated [default: none]
+    #[arg(long = "limit", value_delimiter = ',', value_name = "PATTERN", requires = "queues")]
+    limits: Vec<String>,
+
     /// Let a sender also signal or cancel jobs; can be repeated
     #[arg(long, value_delimiter = ',', value_name = "ACTION", value_parser = ["signal", "cancel"])]
     allow: Vec<String>,
@@ -52,7 +56,7 @@ pub(crate) struct Create {
     no_payloads: bool,
 
     /// Instead of a role, what the key may do in every queue and topic; can be repeated
-    #[arg(conflicts_with_all = ["role", "queues", "allow", "no_payloads"])]
+    #[arg(conflicts_with_all = ["role", "queues", "limits", "allow", "no_payloads"])]
     #[arg(long = "scope", value_delimiter = ',', value_name = "SCOPE",
         value_parser = ["events:publish", "events:write", "events:read", "admin"])]
     scopes: Vec<String>,
@@ -83,6 +87,7 @@ impl Create {
         let mut new = NewKey::with_scopes(&self.scopes);
         new.grant.role = self.role.clone();
         new.grant.queues = self.queues.clone();
+        new.grant.limits = self.limits.clone();
         new.grant.allow = self.allow.clone();
         new.grant.no_payloads = self.no_payloads;
         new.parent = self.parent.as_deref().or(self.common.connection.environment()).map(str::to_owned);
@@ -131,7 +136,11 @@ fn access_of(key: &Key) -> String {
     let Some(role) = &key.grant.role else { return key.scopes.join(",") };
     let rights = [std::slice::from_ref(role), &key.grant.allow].concat().join("+");
     let queues = key.grant.queues.as_ref().map_or("all queues".to_owned(), |queues| queues.join(","));
-    format!("{rights} on {queues}{}", if key.grant.no_payloads { ", without payloads" } else { "" })
+    let limits = match key.grant.limits.as_slice() {
+        [] => String::new(),
+        limits => format!(" and the limits {}", limits.join(",")),
+    };
+    format!("{rights} on {queues}{limits}{}", if key.grant.no_payloads { ", without payloads" } else { "" })
 }
 
 #[derive(Debug, Args)]

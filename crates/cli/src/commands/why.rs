@@ -6,6 +6,7 @@ pub(super) mod advice;
 mod app;
 mod attention;
 pub(super) mod findings;
+mod limits;
 mod missing;
 mod related;
 
@@ -194,8 +195,11 @@ impl Why {
         // The server refuses a replay while a dead-letter queue is set.
         let can_replay =
             found.reason == MessageReason::Dead && reader.dead_letter_queue(client).await.is_none();
-        let on_related = related::advice(&client.jobs(), &reader.words(), &found).await;
-        let advice = on_related.unwrap_or_else(|| advice::on_message(reader, &found, can_replay));
+        let on_job = match limits::on_job(&client.jobs(), &reader.words(), &found).await {
+            Some(advice) => Some(advice),
+            None => related::advice(&client.jobs(), &reader.words(), &found).await,
+        };
+        let advice = on_job.unwrap_or_else(|| advice::on_message(reader, &found, can_replay));
         self.common.format.show(&MessageAnswer { found: &found, advice: &advice }, || {
             let text = attempts::append(safe(&found.sentence), &found.attempts);
             if advice.is_empty() { text } else { format!("{text}\nwhat to do: {}", safe(&advice)) }
@@ -206,7 +210,7 @@ impl Why {
 
 async fn examine(client: &Client, reader: &Reader) -> Result<(Diagnosis, Context), Error> {
     let mut diagnosis = client.diagnose(reader.source()).await?;
-    let context = match job_context(client, reader, &mut diagnosis.why).await? {
+    let context = match job_context(client, reader, &mut diagnosis).await? {
         Some(context) => context,
         None => message_context(client, reader, &diagnosis).await,
     };
@@ -219,13 +223,18 @@ fn cannot_diagnose(reader: &Reader, error: &Error) -> Failure {
 
 /// Returns the context of a job queue, and replaces `why` with the job API's, which accounts for keys, groups and
 /// flows. Returns `None` for anything else.
-async fn job_context(client: &Client, reader: &Reader, why: &mut Reason) -> Result<Option<Context>, Error> {
+async fn job_context(
+    client: &Client,
+    reader: &Reader,
+    diagnosis: &mut Diagnosis,
+) -> Result<Option<Context>, Error> {
     let Reader::Queue(queue) = reader else { return Ok(None) };
     let Some(found) = kind::unless_refused(client.jobs().get_queue(queue).await)? else { return Ok(None) };
     let failed_count = state::retriable_count(&found.status);
-    let advice = advice::advice_on_job_queue(queue, state::exact_reason(&found.status));
-    *why = found.status.why;
-    let mut context = Context { advice, ..Context::default() };
+    let advice = advice::on_status(queue, &found);
+    let mut context = Context { advice, pointers: limits::pointers(queue, &found, diagnosis), app: None };
+    diagnosis.why = found.status.why;
+    let why = &diagnosis.why;
     if why.reason == "worker_missing"
         && let Some(advice) = missing::on_queue(client, queue).await
     {

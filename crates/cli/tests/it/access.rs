@@ -62,6 +62,15 @@ fn a_key_with_a_role_is_created_listed_and_confined() {
     let key = server.json_one("key-create", &flags);
     let secret = key["secret"].as_str().expect("a secret");
     assert!(server.run(&["key", "list"]).done().contains("sender+signal+cancel on ocr-*, without payloads"));
+    let worker = server.json_one("key-create", &["--role=worker", "--queue=a", "--limit=model,ocr-*"]);
+    assert!(server.run(&["key", "list"]).done().contains("worker on a and the limits model,ocr-*"));
+    assert!(server.run(&["key", "create", "--role=worker", "--limit=model"]).failed(2).contains("--queue"));
+    for (limit, code) in [("model", 0), ("crm", 1)] {
+        server.run(&["limit", "set", limit, "1/1s"]).done();
+        let shown =
+            run_with(&server, worker["secret"].as_str().expect("a secret"), &["limit", "show", limit]);
+        assert_eq!(shown.code, Some(code), "{shown:?}");
+    }
     server.run(&["job-queue", "create", "ocr-a"]).done();
     let id = run_with(&server, secret, &["job", "send", "ocr-a", "1"]).done().trim().to_owned();
     assert!(run_with(&server, secret, &["job", "show", "ocr-a", &id]).done().contains("$hidden"));

@@ -216,7 +216,7 @@ fn advised(text: &str, row: &Row) -> BTreeMap<String, String> {
 fn fill_in(word: &str) -> String {
     match word {
         "CMD" | "COMMAND" => "true".to_owned(),
-        "COUNT/DURATION" => "100/1s".to_owned(),
+        "COUNT/DURATION" => "1000/1s".to_owned(),
         "DATA" | "N" => "100".to_owned(),
         "DIR" => "$Q".to_owned(),
         "JOB" | "MESSAGE_ID" => "$ID".to_owned(),

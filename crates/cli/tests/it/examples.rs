@@ -105,8 +105,8 @@ fn path(directory: &Path) -> String {
 /// Creates what `line` refers to, such as a queue with a message that has one attempt, and fills in its
 /// placeholders.
 fn fill_in(server: &Server, line: &str) -> String {
-    // This one builds on the example before it.
-    if line.contains("< leased") {
+    // These build on the examples before them.
+    if line.contains("< leased") || line.starts_with("millpond limit ") {
         return line.to_owned();
     }
     if line.starts_with("millpond job") || line.starts_with("millpond schedule") || line.contains(" reports ")

@@ -23,6 +23,7 @@ mod job_controls;
 mod job_declarations;
 mod job_flows;
 mod job_groups;
+mod job_limits;
 mod job_lookups;
 mod job_names;
 mod job_options;

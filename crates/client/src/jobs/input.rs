@@ -59,6 +59,9 @@ pub struct JobOptions {
     /// Whether a missed heartbeat queues the job again without using an attempt. Default: `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rerun_lost: Option<bool>,
+    /// What each start uses of the queue's [`Limit`](super::Limit). Range: 0 to its `max`. Default: none, which counts as 1.
+    #[serde(deserialize_with = "wire::present", skip_serializing_if = "Option::is_none")]
+    pub cost: Option<Option<u64>>,
 }
 
 /// A job's concurrency key. Each fetch states how many jobs of one group may be active.

@@ -92,6 +92,9 @@ pub struct JobSettings {
     /// Whether a missed heartbeat queues the job again without using an attempt.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rerun_lost: bool,
+    /// What each start uses of the queue's [`Limit`](super::Limit). `None` counts as 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cost: Option<u64>,
 }
 
 /// A job as returned by the server.

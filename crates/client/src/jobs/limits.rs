@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{JobQueue, Jobs};
 use crate::error::Error;
@@ -53,14 +53,61 @@ pub enum Hold {
     Until(SystemTime),
 }
 
+/// The jobs to which a hold on a queue applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HoldScope<'a> {
+    /// All jobs of the queue.
+    Queue,
+    /// The jobs of this group. If the queue's limit is per group, in all queues that use it.
+    Group(&'a str),
+    /// The jobs of all queues that use the queue's limit.
+    Limit,
+}
+
+/// A group whose jobs do not start for a time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HeldGroup {
+    /// The group.
+    pub id: String,
+    /// When the hold ends.
+    #[serde(with = "wire::time")]
+    pub until: SystemTime,
+}
+
+/// Returns the request that sets a hold, or without one clears it.
+pub(super) fn hold_body(hold: Option<Hold>) -> Value {
+    hold.map_or_else(|| json!({ "clear": true }), |hold| json!(hold))
+}
+
 impl Jobs {
     /// Keeps a queue from starting jobs for a time. Active jobs continue, and a longer hold stays in effect.
     pub async fn hold(&self, queue: &str, hold: Hold) -> Result<JobQueue, Error> {
-        self.idempotent(self.verb(queue, "hold", &hold)).await
+        self.set_hold(queue, HoldScope::Queue, Some(hold)).await
     }
 
     /// Ends a queue's hold. Succeeds if it has none.
     pub async fn clear_hold(&self, queue: &str) -> Result<JobQueue, Error> {
-        self.idempotent(self.verb(queue, "hold", &json!({ "clear": true }))).await
+        self.set_hold(queue, HoldScope::Queue, None).await
+    }
+
+    /// Like [`Jobs::hold`], also for a group or the queue's limit. `None` ends that hold.
+    ///
+    /// # Errors
+    /// `invalid_field` for [`HoldScope::Limit`] if the queue has no limit.
+    pub async fn set_hold(
+        &self,
+        queue: &str,
+        scope: HoldScope<'_>,
+        hold: Option<Hold>,
+    ) -> Result<JobQueue, Error> {
+        let mut body = hold_body(hold);
+        match scope {
+            HoldScope::Queue => {}
+            HoldScope::Group(group) => body["group_id"] = group.into(),
+            HoldScope::Limit => body["limit"] = true.into(),
+        }
+        self.idempotent(self.verb(queue, "hold", &body)).await
     }
 }

@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{JobOptions, JobSettings, Jobs, RateLimit};
+use super::{Breaker, CircuitBreaker, HeldGroup, JobOptions, JobSettings, Jobs, RateLimit};
 use crate::call::Call;
 use crate::error::Error;
 use crate::queue::Why;
@@ -111,6 +111,12 @@ pub struct JobQueueSpec {
     /// The limit on the job starts of each group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group_rate_limit: Option<RateLimit>,
+    /// The name of the [`Limit`](super::Limit) that it shares with other queues.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<String>,
+    /// Its circuit breaker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub circuit_breaker: Option<CircuitBreaker>,
     /// The maximum number of active jobs, across all workers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency_max: Option<u32>,
@@ -158,6 +164,15 @@ pub struct JobQueueStatus {
     /// When the current [hold](Jobs::hold) ends.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub held_until: Option<SystemTime>,
+    /// When the hold of its limit ends.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub limit_held_until: Option<SystemTime>,
+    /// The first 100 held groups.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub held_groups: Vec<HeldGroup>,
+    /// The circuit breakers of the queue and its groups that are not closed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub breakers: Vec<Breaker>,
     /// Whether the backlog exceeds the queue's `warning_size`.
     pub backlog_warning: bool,
     /// The first 1,000 keys with an active job, under the singleton and stately policies.
@@ -191,6 +206,12 @@ pub struct NewJobQueue {
     /// The limit on the job starts of each group. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group_rate_limit: Option<RateLimit>,
+    /// The name of the [`Limit`](super::Limit) that it shares with other queues. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<String>,
+    /// Its circuit breaker. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub circuit_breaker: Option<CircuitBreaker>,
     /// The maximum number of active jobs, across all workers. At least 1. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency_max: Option<u32>,
@@ -217,6 +238,12 @@ pub struct JobQueueUpdate {
     /// The limit on the job starts of each group. `Some(None)` clears it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group_rate_limit: Option<Option<RateLimit>>,
+    /// The name of the [`Limit`](super::Limit) that it shares with other queues. `Some(None)` clears it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<Option<String>>,
+    /// Its circuit breaker. `Some(None)` clears it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub circuit_breaker: Option<Option<CircuitBreaker>>,
     /// The maximum number of active jobs, across all workers. `Some(None)` clears it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency_max: Option<Option<u32>>,

@@ -84,6 +84,9 @@ pub struct JobStep {
     /// How often a run has been tried, if it has ever failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tries: Option<u32>,
+    /// How many of those tries used no retry, because a circuit breaker was open.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tries_refunded: Option<u32>,
     /// Whether it is a failure that is never superseded.
     #[serde(rename = "final", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_final: bool,

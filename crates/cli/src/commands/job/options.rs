@@ -11,7 +11,8 @@ use serde_json::value::RawValue;
 use crate::value;
 
 /// The fields that `--set` accepts.
-pub(crate) const FIELDS: [&str; 14] = [
+pub(crate) const FIELDS: [&str; 15] = [
+    "cost",
     "dead_letter",
     "delete_after",
     "expire_in",
@@ -27,7 +28,7 @@ pub(crate) const FIELDS: [&str; 14] = [
     "retry_factor_permille",
     "retry_limit",
 ];
-const CLEARABLE: [&str; 7] = [
+const CLEARABLE: [&str; 8] = [
     "retry_factor_permille",
     "retry_delay_max",
     "heartbeat",
@@ -35,7 +36,10 @@ const CLEARABLE: [&str; 7] = [
     "on_complete",
     "on_failure",
     "on_failure_task",
+    "cost",
 ];
+/// Settings of a job queue that have flags of their own.
+pub(crate) const QUEUE_FLAGS: [&str; 2] = ["circuit_breaker", "limit"];
 
 /// Returns a parser for one of the client's enums.
 pub(crate) fn word<T>(names: &'static [&'static str]) -> impl TypedValueParser<Value = T>
@@ -48,7 +52,7 @@ where
 #[derive(Debug, Default, Args)]
 pub(crate) struct Options {
     /// Set an option: retry_limit, retry_delay, retry_backoff, retry_factor_permille, retry_delay_max, expire_in,
-    /// retention, delete_after, heartbeat, rerun_lost, dead_letter, on_complete, on_failure or on_failure_task;
+    /// retention, delete_after, heartbeat, rerun_lost, dead_letter, on_complete, on_failure, on_failure_task or cost;
     /// can be repeated
     #[arg(long, value_name = "FIELD=VALUE", value_parser = assignment)]
     set: Vec<(String, String)>,
@@ -66,6 +70,7 @@ impl Options {
     /// Adds a `--set`, or without `text` an `--unset`, that another command's parser has read.
     pub(crate) fn add(&mut self, field: &str, text: Option<&str>) -> Result<(), String> {
         match text {
+            _ if QUEUE_FLAGS.contains(&field) => return Err(has_own_flag(field)),
             _ if !FIELDS.contains(&field) => return Err(format!("expected one of {}", FIELDS.join(", "))),
             Some(text) => self.set.push(assignment(&format!("{field}={text}"))?),
             None if CLEARABLE.contains(&field) => self.unset.push(field.to_owned()),
@@ -78,6 +83,7 @@ impl Options {
         let mut options = JobOptions::default();
         let is_unset = |name: &str| self.unset.iter().any(|field| field == name);
         options.retry_delay_max = is_unset("retry_delay_max").then_some(None);
+        options.cost = is_unset("cost").then_some(None);
         options.heartbeat = is_unset("heartbeat").then_some(None);
         options.dead_letter = is_unset("dead_letter").then_some(None);
         options.on_complete = is_unset("on_complete").then_some(None);
@@ -91,6 +97,10 @@ impl Options {
     }
 }
 
+fn has_own_flag(field: &str) -> String {
+    format!("{field} is not a job option; set it on the queue with --{}", field.replace('_', "-"))
+}
+
 fn assignment(text: &str) -> Result<(String, String), String> {
     let (field, text) = value::pair(text)?;
     set(&mut JobOptions::default(), &field, &text)?;
@@ -101,6 +111,7 @@ fn set(options: &mut JobOptions, field: &str, text: &str) -> Result<(), String> 
     let expected = |what: &str| format!("{field} is {text}, expected {what}");
     let duration = || value::duration(text).map_err(|_| expected("a duration like 30s, 5m or 1h"));
     match field {
+        "cost" => options.cost = Some(Some(text.parse().map_err(|_| expected("0 to 1000000000000"))?)),
         "dead_letter" => options.dead_letter = Some(Some(text.to_owned())),
         "delete_after" => options.delete_after = Some(duration()?),
         "expire_in" => options.expire_in = Some(duration()?),
@@ -118,6 +129,7 @@ fn set(options: &mut JobOptions, field: &str, text: &str) -> Result<(), String> 
                 Some(Some(text.parse().map_err(|_| expected("1000 to 1000000"))?));
         }
         "retry_limit" => options.retry_limit = Some(text.parse().map_err(|_| expected("0 to 2147483647"))?),
+        _ if QUEUE_FLAGS.contains(&field) => return Err(has_own_flag(field)),
         _ => return Err(format!("{field} is not a job option; --help lists them")),
     }
     Ok(())
@@ -146,11 +158,21 @@ pub(super) struct Editable {
     #[arg(long, value_name = "TIER", requires = "group")]
     tier: Option<String>,
 
+    /// What each start uses of the queue's named limit; overrides --set cost
+    #[arg(long, value_name = "NUMBER")]
+    cost: Option<u64>,
+
     #[command(flatten)]
-    pub(super) options: Options,
+    options: Options,
 }
 
 impl Editable {
+    pub(super) fn options(&self) -> JobOptions {
+        let mut options = self.options.build();
+        options.cost = self.cost.map(Some).or(options.cost);
+        options
+    }
+
     pub(super) fn group(&self) -> Option<JobGroup> {
         let mut group = JobGroup::new(self.group.as_ref()?);
         group.tier.clone_from(&self.tier);
@@ -159,7 +181,11 @@ impl Editable {
 
     pub(super) fn is_empty(&self) -> bool {
         let is_timed = self.delay.is_some() || self.start_at.is_some();
-        !is_timed && self.priority.is_none() && self.group.is_none() && self.options.is_empty()
+        !is_timed
+            && self.priority.is_none()
+            && self.group.is_none()
+            && self.cost.is_none()
+            && self.options.is_empty()
     }
 }
 
@@ -236,7 +262,7 @@ impl Template {
         job.group = editable.group();
         job.delay = editable.delay;
         job.start_at = editable.start_at;
-        job.options = editable.options.build();
+        job.options = editable.options();
         job.singleton_key = self.singleton_key.clone();
         job.throttle = self.throttle;
         job.debounce = self.debounce;

@@ -85,7 +85,7 @@ impl Update {
         let (mut changes, editable) = (JobChanges::default(), &self.editable);
         changes.data = input::payload(self.data.as_deref()).await?;
         changes.priority = editable.priority;
-        changes.options = editable.options.build();
+        changes.options = editable.options();
         changes.delay = editable.delay;
         changes.start_at = editable.start_at;
         changes.trace_context = self.trace.context();

@@ -45,6 +45,8 @@ impl Create {
         new.tier_weights = self.limits.tier_weights.clone().unwrap_or_default();
         new.rate_limit = self.limits.rate_limit.flatten().map(|rate| rate.replacing(None));
         new.group_rate_limit = self.limits.group_rate_limit.flatten().map(|rate| rate.replacing(None));
+        new.limit = self.limits.named().flatten();
+        new.circuit_breaker = self.limits.circuit_breaker.flatten();
         new.concurrency_max = self.limits.concurrency_max.flatten();
         new.annotations.extend(self.annotations.iter().cloned());
         let queue = self.common.client()?.jobs().create_queue(&self.queue, &new).await;
@@ -89,6 +91,8 @@ impl Update {
         update.rate_limit = self.limits.rate_limit.map(|rate| Some(rate?.replacing(current)));
         update.group_rate_limit =
             self.limits.group_rate_limit.map(|rate| Some(rate?.replacing(current_group)));
+        update.limit = self.limits.named();
+        update.circuit_breaker = self.limits.circuit_breaker;
         update.concurrency_max = self.limits.concurrency_max;
         update.reset.clone_from(&self.reset);
         update.annotations =

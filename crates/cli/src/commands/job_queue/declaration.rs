@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use millpond_client::jobs::{JobDeclaration, JobQueue, JobQueueUpdate, RateLimit};
+use millpond_client::jobs::{CircuitBreaker, JobDeclaration, JobQueue, JobQueueUpdate, RateLimit};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ use crate::commands::job::options;
 use crate::output::{Table, count_of, duration, notice, setting};
 
 /// The settings that are listed before the others.
-const FIRST: [&str; 3] = ["rate_limit", "group_rate_limit", "tier_weights"];
+const FIRST: [&str; 5] = ["rate_limit", "group_rate_limit", "limit", "circuit_breaker", "tier_weights"];
 
 /// Returns the name and text of each setting that is set, declared or overridden.
 pub(super) fn settings(queue: &JobQueue) -> Vec<(String, String)> {
@@ -49,6 +49,10 @@ fn text(name: &str, value: &Value) -> String {
             let Ok(rate) = RateLimit::deserialize(value) else { return value.to_string() };
             let option = if rate.count_resumes { "" } else { ",count_resumes=false" };
             format!("{}/{}{option}", rate.max, duration(rate.per))
+        }
+        ("circuit_breaker", _) => {
+            let Ok(breaker) = CircuitBreaker::deserialize(value) else { return value.to_string() };
+            format!("failures={},max_open={}", breaker.failures, duration(breaker.max_open))
         }
         ("tier_weights", Value::Object(weights)) if !weights.is_empty() => {
             weights.iter().map(|(tier, weight)| format!("{tier}={weight}")).collect::<Vec<_>>().join(",")

@@ -1,9 +1,9 @@
-//! The flags that set or clear a job queue's limits and fairness. The server checks their ranges.
+//! The flags that set or clear a job queue's limits, circuit breaker and fairness. The server checks their ranges.
 
 use std::collections::BTreeMap;
 
 use clap::Args;
-use millpond_client::jobs::RateLimit;
+use millpond_client::jobs::{CircuitBreaker, RateLimit};
 
 use crate::value;
 
@@ -36,6 +36,14 @@ pub(crate) struct Limits {
     #[arg(long, value_name = "COUNT/DURATION", value_parser = rate)]
     pub(super) group_rate_limit: Option<Limit<Rate>>,
 
+    /// Named rate limit to share with other queues, as created by `limit set`; none clears it
+    #[arg(long, value_name = "NAME")]
+    limit: Option<String>,
+
+    /// Wait out an outage without using retries: true, or settings such as failures=5,max_open=1h; none clears it
+    #[arg(long, value_name = "SETTINGS", value_parser = super::breaker::settings)]
+    pub(super) circuit_breaker: Option<Limit<CircuitBreaker>>,
+
     /// Maximum number of active jobs, across all workers; none clears it
     #[arg(long, value_name = "COUNT", value_parser = count)]
     pub(super) concurrency_max: Option<Limit<u32>>,
@@ -54,6 +62,11 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
+    /// Returns the change that `--limit` asks for.
+    pub(super) fn named(&self) -> Option<Limit<String>> {
+        self.limit.as_ref().map(|name| (name != "none").then(|| name.clone()))
+    }
+
     /// Returns whether a rate is given without its `count_resumes`.
     pub(super) fn omits_count_resumes(&self) -> bool {
         let rates = [self.rate_limit.flatten(), self.group_rate_limit.flatten()];

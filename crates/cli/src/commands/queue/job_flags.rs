@@ -11,7 +11,9 @@ pub(super) const MESSAGE_API_ONLY: [&str; 5] =
 
 /// Returns the first `--set` or `--unset` of a field that only job queues have, as it was given.
 pub(super) fn job_only<'a>(mut assignments: impl Iterator<Item = &'a Assignment>) -> Option<String> {
-    let is_job_only = |field: &str| field != "retention" && options::FIELDS.contains(&field);
+    let is_job_only = |field: &str| {
+        options::QUEUE_FLAGS.contains(&field) || (field != "retention" && options::FIELDS.contains(&field))
+    };
     assignments.find(|assignment| is_job_only(assignment.field())).map(flag)
 }
 

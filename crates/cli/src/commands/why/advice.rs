@@ -2,8 +2,9 @@
 
 use millpond_client::Why as Reason;
 use millpond_client::diagnosis::{Diagnosis, LossKind, MessageDiagnosis, MessageReason};
-use millpond_client::jobs::JobQueueStatus;
+use millpond_client::jobs::JobQueue;
 
+use super::limits::{self, Names};
 use super::missing;
 use crate::commands::job::state;
 use crate::commands::reader::Reader;
@@ -27,9 +28,15 @@ pub(crate) fn job_sentence(queue: &str, why: &Reason) -> String {
     compose(queue, why, &advice_on_job_queue(queue, &why.reason))
 }
 
-/// Like [`job_sentence`], with the counts that tell waiting jobs from deferred ones.
-pub(crate) fn status_sentence(queue: &str, status: &JobQueueStatus) -> String {
-    compose(queue, &status.why, &advice_on_job_queue(queue, state::exact_reason(status)))
+/// Like [`job_sentence`], with what the queue's counts and settings add.
+pub(crate) fn status_sentence(queue: &JobQueue) -> String {
+    compose(&queue.id, &queue.status.why, &on_status(&queue.id, queue))
+}
+
+pub(super) fn on_status(queue: &str, found: &JobQueue) -> String {
+    let reason = state::exact_reason(&found.status);
+    limits::advice(queue, reason, &Names::of(queue, found))
+        .unwrap_or_else(|| advice_on_job_queue(queue, reason))
 }
 
 pub(super) fn compose(called: &str, why: &Reason, advice: &str) -> String {
@@ -107,7 +114,7 @@ fn advice_on_queue(queue: &str, reason: &str) -> String {
     }
 }
 
-pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
+fn advice_on_job_queue(queue: &str, reason: &str) -> String {
     let list = |states: &str| format!("`millpond job list {queue} --state {states}`");
     let raise = |flag: &str| format!("raise the limit with `millpond job-queue update {queue} {flag}`");
     match reason {
@@ -161,7 +168,7 @@ pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
         "workers_busy" => format!(
             "raise the workers' concurrency or add workers; `millpond workers {queue}` shows what they are running; a handler that is still stopping keeps its slot, so restart its worker if it hangs"
         ),
-        other => advice_on_queue(queue, other),
+        other => limits::advice(queue, other, &Names::default()).unwrap_or_else(|| advice_on_queue(queue, other)),
     }
 }
 
@@ -343,7 +350,10 @@ mod tests {
 
     #[test]
     fn every_reason_of_the_server_has_advice_and_a_test_that_follows_it() {
-        let source = include_str!("../../../../server/src/routes/convert/why.rs");
+        let source = concat!(
+            include_str!("../../../../server/src/routes/convert/why.rs"),
+            include_str!("../../../../server/src/routes/convert/why/limits.rs")
+        );
         let calls = source.split("because(").skip(1);
         let reasons: Vec<_> =
             calls.filter_map(|call| call.trim_start().strip_prefix('"')?.split('"').next()).collect();

@@ -36,7 +36,7 @@ pub(super) const GRACE_MIN: Duration = Duration::from_secs(10);
 const EMPTY_WAKES_MAX: u32 = 3;
 const EMPTY_WAKE_PAUSE: Duration = Duration::from_millis(50);
 /// Reasons for which the worker may wait until an operator acts.
-const STALLS: [&str; 4] = ["filtered_out", "key_blocked", "paused", "waiting_for_parents"];
+const STALLS: [&str; 5] = ["cost_too_high", "filtered_out", "key_blocked", "paused", "waiting_for_parents"];
 
 pub(super) struct Fetcher<'a> {
     run: &'a Arc<Run>,
