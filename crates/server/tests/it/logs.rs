@@ -14,7 +14,8 @@ use millpond_store::{MemoryDisk, Owner, ServerEntry, Servers, Standing};
 use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
-use tracing::subscriber::DefaultGuard;
+use tracing::Dispatch;
+use tracing::subscriber::{DefaultGuard, NoSubscriber};
 use tracing_subscriber::EnvFilter;
 
 use crate::gate::GatedDisk;
@@ -24,6 +25,8 @@ use crate::harness::{HOME, Reply, Server, event, refused};
 pub(crate) struct Log {
     written: Arc<Mutex<Vec<u8>>>,
     _here: DefaultGuard,
+    /// With only one subscriber, `tracing` disables a log statement that another test's thread reaches first.
+    _second: Dispatch,
 }
 
 #[derive(Clone)]
@@ -47,7 +50,11 @@ impl Log {
         let sink = Sink(Arc::clone(&written));
         let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::new(filter));
         let log = log.json().flatten_event(true).with_span_list(false).with_writer(move || sink.clone());
-        Self { written, _here: tracing::subscriber::set_default(log.finish()) }
+        Self {
+            written,
+            _second: Dispatch::new(NoSubscriber::new()),
+            _here: tracing::subscriber::set_default(log.finish()),
+        }
     }
 
     pub(crate) fn text(&self) -> String {

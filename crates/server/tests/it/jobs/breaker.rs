@@ -94,7 +94,7 @@ async fn work(spec: Value, count: u64, concurrency: usize, fails: impl Fn(u64, u
     let jobs = Jobs::with(spec).await;
     send(&jobs, 0..count, json!({})).await;
     let mut active = lease(&jobs, concurrency).await;
-    let began = millis(&active[0]["create_time"]);
+    let began = jobs.server.engine.now().as_millis();
     let mut run = Run::default();
     while run.completed + run.failed < count {
         let status = if active.is_empty() { jobs.status().await } else { Value::Null };
