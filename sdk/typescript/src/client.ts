@@ -10,6 +10,7 @@ import { checkCodec, withCodec } from './http/codec-connection.js'
 import { connect, warnIfOverridden, type Connection } from './http/connection.js'
 import { LazyConnection, targetOf, type Target } from './http/lazy-connection.js'
 import { STOP_MARGIN_MS } from './http/retry.js'
+import { rethrowUnsupported } from './http/server.js'
 import { createBatch, JobBatch } from './queues/job-batches/handle.js'
 import type { BatchJobs, JobBatchOptions, JobBatchStatus } from './queues/job-batches/types.js'
 import { JobQueue } from './queues/job-queue.js'
@@ -18,7 +19,9 @@ import { Queue } from './queues/queue.js'
 import type { AttemptEvents, Listener } from './send/events.js'
 import { MessageBatcher } from './send/message-batching.js'
 import type { Middleware } from './send/middleware.js'
+import type { Cost, UncheckedInput } from './tasks/cost.js'
 import { JobHandle } from './tasks/handle.js'
+import type { Limit } from './tasks/limit.js'
 import type { FailureTask, TaskOptions } from './tasks/options.js'
 import { enqueueAll, FlowBuilder, type JobHandles } from './tasks/prepared.js'
 import { Registry } from './tasks/registry.js'
@@ -100,19 +103,28 @@ export class Millpond {
   ): Task<Input, Output>
   task<Schema extends StandardSchema, Output = unknown, Signals extends SignalSchemas = SignalSchemas>(
     name: string,
-    options: { schema: Schema; signals?: Signals; onFailure?: FailureTask<InputOf<Schema>> } & Omit<
-      TaskOptions<InputOf<Schema>>,
-      'schema' | 'signals' | 'onFailure'
-    >,
+    options: {
+      schema: Schema
+      signals?: Signals
+      onFailure?: FailureTask<InputOf<Schema>>
+      cost?: Cost<OutputOf<Schema>>
+    } & Omit<TaskOptions<InputOf<Schema>>, 'schema' | 'signals' | 'onFailure' | 'cost'>,
     handler?: TaskHandler<OutputOf<Schema>, Output, Signals>
   ): Task<InputOf<Schema>, Output, Signals>
-  task<Input = void, Output = unknown, Signals extends SignalSchemas = SignalSchemas>(
+  task<
+    Input = void,
+    Output = unknown,
+    Signals extends SignalSchemas = SignalSchemas,
+    // Typing `cost` with `Input` itself would fix that before the compiler has reached the handler.
+    CostInput = [Input] extends [void] ? UncheckedInput : Input
+  >(
     name: string,
-    options?: Omit<TaskOptions, 'signals' | 'onFailure'> & {
+    options?: Omit<TaskOptions, 'signals' | 'onFailure' | 'cost'> & {
       schema?: undefined
       signals?: Signals
       // `Input` is `void` until the compiler has reached a handler whose `job` has no annotation.
       onFailure?: FailureTask<[Input] extends [void] ? never : Input>
+      cost?: Cost<[CostInput][CostInput extends unknown ? 0 : never]>
     },
     handler?: TaskHandler<Input, Output, Signals> & ArrivesAsJson<Input>
   ): Task<Input, Output, Signals>
@@ -122,6 +134,11 @@ export class Millpond {
     }
     const [options, handler] = typeof second === 'function' ? [{}, second] : [second, third]
     return this.registry.declare(name, options as TaskOptions, handler as TaskHandler<unknown, unknown> | undefined)
+  }
+
+  /** Declares a rate limit that tasks can share. It sends no request: a sender creates it, and `work` updates it. */
+  limit(name: string, options: T.LimitOptions): Limit {
+    return this.registry.declareLimit(name, options)
   }
 
   /** Applies the tasks' options and schedules, and starts their workers. If one cannot start, none stays running. */
@@ -195,6 +212,12 @@ export class Millpond {
   /** Yields all job queues, ordered by name. */
   jobQueues(): AsyncGenerator<T.JobQueueInfo, void, undefined> {
     return list(this.#connection, '/jobQueues', 'jobQueues', { query: { pageSize: 1000 } })
+  }
+
+  /** Yields all named limits, with their use and holds. */
+  async *limits(): AsyncGenerator<T.LimitInfo, void, undefined> {
+    const listing = call<{ limits: T.LimitInfo[] }>(this.#connection, 'GET', '/limits')
+    yield* (await listing.catch((error: unknown) => rethrowUnsupported(error, 'named limits'))).limits
   }
 
   /** Yields the schedules of one queue or of all, ordered by queue and key. */

@@ -33,6 +33,7 @@ export type { AttemptEvents, CompletedEvent, FailureEvent, Listener } from './se
 export type { Middleware, OutgoingJob, RunningAttempt } from './send/middleware.js'
 export type { JobHandle } from './tasks/handle.js'
 export type { TaskJob } from './tasks/job.js'
+export type { Limit } from './tasks/limit.js'
 export type { TaskInterval, TaskOptions, TaskSchedule } from './tasks/options.js'
 export type { FlowBuilder, FlowJobOptions, JobHandles } from './tasks/prepared.js'
 export type { EnqueueOptions, PreparedJob, Task, TaskHandler } from './tasks/task.js'

@@ -177,8 +177,8 @@ export class TestServer {
   }
 
   /**
-   * Makes delayed jobs, snoozed jobs and the pending retries of jobs and steps ready, and ends holds. `drain` then waits
-   * for them. Jobs in a sleep or a wait stay suspended.
+   * Makes delayed jobs, snoozed jobs and the pending retries of jobs and steps ready, ends holds and closes circuit
+   * breakers. `drain` then waits for them. Jobs in a sleep or a wait stay suspended.
    */
   async runDeferred(options: QueueSelection = {}): Promise<void> {
     refuseUnknown(options, ['queues'])
@@ -190,8 +190,19 @@ export class TestServer {
       if (!waitingFor && startAt.getTime() > wallTime())
         await this.#inspector.jobQueue(queue).updateJobs({ id }, { delayMs: 0 })
     }
-    for (const { id, status } of queues) {
-      if (status.heldUntil) await this.#inspector.jobQueue(id).clearHold()
+    for (const queue of queues) await this.#reopen(queue)
+  }
+
+  async #reopen({ id, status }: JobQueueInfo): Promise<void> {
+    const queue = this.#inspector.jobQueue(id)
+    if (status.breakers) await queue.closeBreaker()
+    if (status.heldUntil) await queue.clearHold()
+    if (status.limitHeldUntil) await queue.clearHold({ limit: true })
+    // A status lists only the first groups. A set visits what is added during the loop, and each group once.
+    const groupIds = new Set(status.heldGroups?.map((group) => group.id))
+    for (const groupId of groupIds) {
+      const { heldGroups = [] } = (await queue.clearHold({ groupId })).status
+      for (const group of heldGroups) groupIds.add(group.id)
     }
   }
 

@@ -10,6 +10,7 @@ import { format, promisify } from 'node:util'
 import { transform } from 'esbuild'
 
 import { Millpond } from '../dist/index.js'
+import { startMock } from './support/mock.mjs'
 import { blocks } from './support/page.mjs'
 import { query, startPostgres } from './support/postgres.mjs'
 import { repository, startServer } from './support/server.mjs'
@@ -50,16 +51,18 @@ async function runProgram(t, page) {
   return exports
 }
 
+async function runCommands(page) {
+  const script = `millpond() { "$MILLPOND_BINARY" "$@"; }\n${blocks(page, 'sh').join('')}`
+  await promisify(execFile)('sh', ['-euc', script], { timeout })
+}
+
 /** Tests a page. `check` asserts what the page does not print, while its workers still run. */
 function follow(name, check) {
   test(name, { timeout }, async (t) => {
     const page = read(name)
     await runProgram(t, page)
     await check?.()
-    if (page.includes('```sh\n')) {
-      const script = `millpond() { "$MILLPOND_BINARY" "$@"; }\n${blocks(page, 'sh').join('')}`
-      await promisify(execFile)('sh', ['-euc', script], { timeout })
-    }
+    if (page.includes('```sh\n')) await runCommands(page)
   })
 }
 
@@ -124,6 +127,20 @@ follow('schedule-jobs', async () => {
 
 follow('run-jobs-in-order', async () => {
   assert.deepEqual(await payloads(client.jobQueue('orders').fetch({ maxJobs: 2 })), ['charge'])
+})
+
+test('limit-the-rate', { timeout }, async (t) => {
+  let calls = 0
+  const provider = await startMock(t, (_, response) => {
+    response.writeHead(++calls === 1 ? 429 : 200, { 'retry-after': '0.01' }).end('short')
+  })
+  process.env.MODEL_URL = provider.url
+  const page = read('limit-the-rate')
+  await runProgram(t, page)
+  const queue = client.jobQueue('classify')
+  const { value: job } = await queue.findJobs().next()
+  assert.deepEqual([await queue.result(job.id), calls], ['short', 2])
+  await runCommands(page)
 })
 
 test('encrypt-job-data', { timeout }, async (t) => {

@@ -31,7 +31,8 @@ describe('job options', () => {
     function compare(path, type, schema) {
       // The SDK's own conversion also catches a duration that it does not know.
       const wireName = ({ name }) => Object.keys(toWire({ [name]: 1 }))[0]
-      const properties = new Map(type.getProperties().map((property) => [wireName(property), property]))
+      const object = type.isUnion() ? type.types.find(({ flags }) => flags & ts.TypeFlags.Object) : type
+      const properties = new Map(object.getProperties().map((property) => [wireName(property), property]))
       const fields = new Map(fieldsOf(schema))
       const paths = (map) => [...map.keys()].sort().map((name) => `${path}.${name}`)
       assert.deepEqual(paths(properties), paths(fields))

@@ -105,6 +105,18 @@ describe('narrow keys', { timeout: DEADLINE_MS }, () => {
       assert.equal(await first.cancel(), true)
     })
 
+    test(`the ${name} client creates a limit that its key names, and never changes it`, async () => {
+      const send = async (limits, max) => {
+        const app = await connect({ role: 'sender', limits }, Client)
+        const limit = app.limit(`model-${name}`, { max, perMs: 1000 })
+        return app.task(`shop-priced-${name}`, { limit, cost: (n) => n }).enqueue(max)
+      }
+      await assert.rejects(send(undefined, 5), { ...REFUSED, message: /model-/ })
+      assert.equal((await (await send(['model-*'], 5)).get()).cost, 5)
+      await assert.rejects(send(['model-*'], 6), { field: 'cost' })
+      assert.equal((await send(undefined, 5)).created, true)
+    })
+
     test(`the ${name} client rejects only the calls that its key does not allow`, async () => {
       const app = await connect({ role: 'sender' }, Client)
       const [double, payroll] = [app.task('shop-double'), app.task('payroll')]
@@ -158,6 +170,14 @@ describe('narrow keys', { timeout: DEADLINE_MS }, () => {
       assert.equal(await empty.result(), 0)
     })
   }
+
+  test('a first send in a transaction creates the limit, and has its cost', async () => {
+    const app = await connect({ role: 'sender', limits: ['tokens'] })
+    const task = app.task('shop-tokens', { limit: app.limit('tokens', { max: 5, perMs: 1000 }), cost: (n) => n })
+    const send = (n) => inTransaction((options) => task.enqueue(n, options))
+    assert.equal((await (await send(5)).get()).cost, 5)
+    await assert.rejects(send(6), { code: 'invalid_field', message: /cost is 6.*5.*tokens/ })
+  })
 
   test('a sender that may not cancel warns of the batch that a failed upload leaves open', async () => {
     const app = await connect({ role: 'sender' })

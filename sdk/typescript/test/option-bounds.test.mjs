@@ -25,6 +25,7 @@ const QUEUE = { accepted: ['d', LONGEST_QUEUE], refused: ['', `${LONGEST_QUEUE}q
 
 /** By the SDK's names. `needs` has the options without which one is invalid. */
 const BOUNDS = {
+  cost: range(0, 1e12),
   data: { accepted: [bytes((4 << 20) - 2)], refused: [bytes((4 << 20) - 1)] },
   deadLetter: QUEUE,
   debounce: { ...BOOLEAN, needs: { throttleMs: 1000 } },

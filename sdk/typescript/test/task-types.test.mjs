@@ -70,6 +70,25 @@ const SOURCE = `import { Millpond, type JobHandle } from 'millpond'
   // @ts-expect-error
   app.task('narrower', { onFailure: count }, (input: { n?: number }, job) => {})
 
+  interface Doc { tokens: number }
+  declare function summarize(doc: Doc, job: import('millpond').TaskJob): Promise<string>
+  const limit: import('millpond').Limit = app.limit('model', { max: 90_000, perMs: 60_000 })
+  type Summarize = import('millpond').Task<Doc, string>
+  const priced = app.task('a', { limit, cost: (doc) => doc.tokens, defaultCost: 1000, circuitBreaker: true }, summarize)
+  const inline = app.task('b', { limit, cost: (doc) => doc.tokens }, (doc: Doc, job) => job.id)
+  is<Summarize>()(priced)
+  is<Summarize>()(inline)
+  app.task('c', { schema, limit: 'model', cost: ({ at }) => at.getTime() }, ({ at }) => is<Date>()(at))
+  app.task<Doc>('d', { limit, cost: (doc) => (is<Doc>()(doc), 1) }).enqueue({ tokens: 1 }, { cost: 2 })
+  // @ts-expect-error
+  app.task('e', { limit, cost: (doc) => doc.words }, summarize)
+  // @ts-expect-error
+  app.task('f', { limit, cost: (text: string) => 1 }, summarize)
+  // @ts-expect-error
+  app.task('g', { limit, cost: 5 }, summarize)
+  declare const edge: import('millpond/edge').Millpond
+  edge.task<Doc>('a', { limit: edge.limit('model', limit.options), cost: (doc) => doc.tokens })
+
   export async function main() {
     is<{ at: string; ids: string[]; days: string[] }>()(await (await welcome.enqueue({ to: '', at: '' })).result())
     is<Date>()((await welcome.run({ to: '', at: '' })).at)

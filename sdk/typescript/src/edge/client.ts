@@ -7,14 +7,16 @@ import { checkCodec, withCodec } from '../http/codec-connection.js'
 import { FetchTransport } from '../http/fetch-transport.js'
 import { HttpConnection, type Connection } from '../http/http-connection.js'
 import { checkApiKey, checkConnectOptions, checkFetchable, parseUrl } from '../http/options.js'
+import type { Cost } from '../tasks/cost.js'
+import type { Limit } from '../tasks/limit.js'
 import { SenderQueues } from '../tasks/sender-queues.js'
-import { checkTaskName, JOB, QUEUE, sendSettingsOf, type SendSettings } from '../tasks/sending.js'
-import type { InputOf, StandardSchema } from '../wire/schema.js'
+import { checkDeclaredName, SENDER_OPTIONS, sendSettingsOf, type SendSettings } from '../tasks/sending.js'
+import type { InputOf, OutputOf, StandardSchema } from '../wire/schema.js'
 import type { SignalSchemas } from '../wire/step-types.js'
+import type { LimitOptions } from '../wire/types.js'
 import { Task, type TaskOptions } from './task.js'
 
 const CLIENT_OPTIONS = ['url', 'apiKey', 'environment', 'requestTimeoutMs', 'onWarning', 'codec']
-const TASK_OPTIONS = [...new Set(['schema', 'signals', ...JOB, ...QUEUE])]
 
 export interface ClientOptions extends Pick<ConnectOptions, 'environment' | 'requestTimeoutMs'> {
   /** A running server's `http://` or `https://` URL. */
@@ -47,21 +49,32 @@ export class Millpond {
     this.#queues = new SenderQueues(this.#connection, (name) => this.#settings.get(name))
   }
 
+  /** Declares a rate limit that tasks can share. It sends no request: the first send creates it if it is missing. */
+  limit(name: string, options: LimitOptions): Limit {
+    const limit = this.#queues.newLimit(name, options)
+    this.#queues.limits.set(name, limit)
+    return limit
+  }
+
   /** Declares a task that another process works. It sends no request. */
   task<Schema extends StandardSchema, Output = unknown, Signals extends SignalSchemas = SignalSchemas>(
     name: string,
-    options: Omit<TaskOptions, 'schema' | 'signals'> & { schema: Schema; signals?: Signals }
+    options: Omit<TaskOptions, 'schema' | 'signals' | 'cost'> & {
+      schema: Schema
+      signals?: Signals
+      cost?: Cost<OutputOf<Schema>>
+    }
   ): Task<InputOf<Schema>, Output, Signals>
   task<Input = void, Output = unknown, Signals extends SignalSchemas = SignalSchemas>(
     name: string,
-    options?: Omit<TaskOptions, 'signals'> & { schema?: undefined; signals?: Signals }
+    options?: Omit<TaskOptions, 'signals' | 'cost'> & { schema?: undefined; signals?: Signals; cost?: Cost<Input> }
   ): Task<Input, Output, Signals>
   task(name: string, options: TaskOptions = {}, handler?: unknown): unknown {
-    checkTaskName(name)
+    checkDeclaredName(name)
     if (typeof options === 'function' || handler !== undefined) {
       throw invalidField('handler', handler ?? options, 'none, because millpond/edge runs no workers')
     }
-    refuseUnknown(options, TASK_OPTIONS)
+    refuseUnknown(options, SENDER_OPTIONS)
     const settings = sendSettingsOf(options)
     this.#settings.set(name, settings)
     return new Task(this.#connection, this.#queues, name, settings)

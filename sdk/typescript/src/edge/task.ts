@@ -3,6 +3,7 @@
 import { MillpondError } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 import type { Connection } from '../http/connection.js'
+import { costOf, type CostOptions } from '../tasks/cost.js'
 import { JobHandle, type Sent } from '../tasks/handle.js'
 import { linkedQueues, type SenderQueues } from '../tasks/sender-queues.js'
 import { withDeclared, type Arguments, type SendSettings } from '../tasks/sending.js'
@@ -14,7 +15,10 @@ import { DirectQueue } from './queue.js'
 
 /** The options of a task's jobs and queue. Their defaults are those of a task in the main client. */
 export interface TaskOptions
-  extends Omit<T.JobQueueOptions, 'annotations' | 'onFailure'>, Pick<T.SendOptions, 'priority'> {
+  extends
+    Omit<T.JobQueueOptions, 'annotations' | 'onFailure' | keyof CostOptions>,
+    CostOptions,
+    Pick<T.SendOptions, 'priority'> {
   /** Checks the input's JSON at the send. Default: none. */
   schema?: StandardSchema
   /** The schema of each signal. The task's handles check the data, and refuse other names. Default: any. */
@@ -46,16 +50,17 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   /** Stores a job and returns its handle. Concurrent calls are stored in any order. */
   enqueue(...args: Arguments<Input, EnqueueOptions>): Promise<JobHandle<Json<Output>, Signals>>
   async enqueue(input?: unknown, given?: EnqueueOptions): Promise<JobHandle<Json<Output>, Signals>> {
-    const { schema, job } = this.#settings
+    const { schema, cost, job } = this.#settings
     const text = encode('input', input)
-    const options = withDeclared(job, given)
+    const options = { ...withDeclared(job, given) }
     if ('db' in options) {
       const message = 'db is not an option of millpond/edge; to send in a transaction, use millpond'
       throw new MillpondError('unknown_field', message, { field: 'db' })
     }
     const wording = { subject: `the input of task ${this.name}`, hidesValues: this.#connection.codec !== undefined }
     // A validator may change its argument, so it gets its own copy.
-    if (schema) await parse(schema, JSON.parse(text), wording)
+    const parsed = schema && (await parse(schema, JSON.parse(text), wording))
+    if (cost && options.cost === undefined) options.cost = costOf(cost, schema ? parsed : JSON.parse(text), wording)
     const send = () => this.#queue.send(JSON.parse(text), options)
     return this.#handle(await this.#queues.sendTo([this.name, ...linkedQueues(options)], send))
   }

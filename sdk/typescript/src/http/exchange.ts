@@ -2,7 +2,7 @@
 
 import { MillpondError } from '../base/errors.js'
 
-export type Method = 'GET' | 'POST' | 'PATCH' | 'DELETE'
+export type Method = 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE'
 
 export interface Request {
   method: Method

@@ -1,6 +1,6 @@
 /** What a connection's server supports. It is assumed to have a feature until it refuses that. */
 
-import { hasCode } from '../base/errors.js'
+import { hasCode, MillpondError } from '../base/errors.js'
 import { now } from '../base/timers.js'
 import { PROBE_INTERVAL_MS } from './retry.js'
 
@@ -36,4 +36,14 @@ export class Server {
 /** Returns whether a request failed because the server predates one of these fields. */
 export function isUnknownField(error: unknown, ...fields: string[]): boolean {
   return hasCode(error, 'unknown_field') && fields.includes(error.field?.split('.').pop() ?? '')
+}
+
+/** Rethrows an error, and names the feature if the server lacks its route. */
+export function rethrowUnsupported(error: unknown, feature: string): never {
+  if (!(hasCode(error, 'not_found') || hasCode(error, 'method_not_allowed'))) throw error
+  throw new MillpondError(error.code, unsupported(feature), { ...error, cause: error })
+}
+
+export function unsupported(feature: string): string {
+  return `this Millpond server does not support ${feature}; upgrade it`
 }

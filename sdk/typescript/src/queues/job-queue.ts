@@ -5,6 +5,7 @@ import { checkFunction, hasCode, invalidField, refuseUnknown, unless } from '../
 import { isError, storedError } from '../base/stored-error.js'
 import { call, list, pages, type CallOptions } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
+import { rethrowUnsupported } from '../http/server.js'
 import type { InTransaction } from '../transactions/index.js'
 import { fromWire, rethrowWithClientField, toWire, wireName } from '../wire/convert.js'
 import { checkFilters, purgeSkipped } from '../wire/filters.js'
@@ -103,15 +104,25 @@ export class JobQueue<Data = unknown, Output = unknown> {
     await this.#connection.request('POST', `${anyQueuePath(this.name)}:resume`, { body: {}, idempotent: true })
   }
 
-  /** Stops delivery until a time. It never shortens an earlier hold. */
-  async hold(options: T.HoldOptions): Promise<T.JobQueueInfo> {
-    refuseUnknown(options, ['delayMs', 'until'])
+  /** Stops delivery until a time, for the queue, a group or its limit. It never shortens an earlier hold. */
+  async hold(options: T.HoldOptions & T.HoldScope): Promise<T.JobQueueInfo> {
+    refuseUnknown(options, ['delayMs', 'until', 'groupId', 'limit'])
+    checkFilters(options, ['groupId'])
     return this.#post('hold', options, { idempotent: true })
   }
 
-  /** Ends the hold, if there is one. */
-  clearHold(): Promise<T.JobQueueInfo> {
-    return this.#post('hold', { clear: true }, { idempotent: true })
+  /** Ends the hold of the queue, a group or its limit, if there is one. */
+  async clearHold(scope: T.HoldScope = {}): Promise<T.JobQueueInfo> {
+    refuseUnknown(scope, ['groupId', 'limit'])
+    checkFilters(scope, ['groupId'])
+    return this.#post('hold', { ...scope, clear: true }, { idempotent: true })
+  }
+
+  /** Closes all circuit breakers of the queue, or that of one group. */
+  async closeBreaker(scope: { groupId?: string } = {}): Promise<T.JobQueueInfo> {
+    checkFilters(scope, ['groupId'])
+    const closing = this.#post<T.JobQueueInfo>('closeBreaker', scope, { idempotent: true })
+    return closing.catch((error: unknown) => rethrowUnsupported(error, 'circuit breakers'))
   }
 
   /** Sends one job. Concurrent sends to a queue share requests and are stored in the order of the calls. */

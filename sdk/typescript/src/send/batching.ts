@@ -29,6 +29,9 @@ export type Verb = 'complete' | 'fail' | 'terminal' | 'release' | 'touch'
 /** A job in one attempt. The fence makes it safe to repeat the settlement. */
 export type FencedJob = JobReference & { lease_generation: string; report?: object }
 
+/** `stale`: the attempt is not active. `refunded`: the failure used no retry, because a circuit breaker is open. */
+export type SettleOutcome = 'stored' | 'refunded' | 'stale'
+
 interface NewJob extends Item {
   /** Whether it has a key or the caller's ID. It can then exist already, or be refused and then stored by a retry. */
   mayConflict: boolean
@@ -47,9 +50,9 @@ interface Settling extends Item {
 export class JobBatcher {
   readonly #connection: Connection
   readonly #sends: Coalescer<NewJob, SendOutcome>
-  readonly #settlements: Coalescer<Settling, boolean>
+  readonly #settlements: Coalescer<Settling, SettleOutcome>
   /** Kept apart, because an older server refuses every one of them. */
-  readonly #settlementsWithReports: Coalescer<Settling, boolean>
+  readonly #settlementsWithReports: Coalescer<Settling, SettleOutcome>
 
   constructor(connection: Connection) {
     this.#connection = connection
@@ -82,8 +85,8 @@ export class JobBatcher {
     })
   }
 
-  /** Tries once to settle or touch one attempt. Returns false if that attempt is not active. */
-  async settle(verb: Verb, queue: string, job: FencedJob, timeoutMs?: number): Promise<boolean> {
+  /** Tries once to settle or touch one attempt. */
+  async settle(verb: Verb, queue: string, job: FencedJob, timeoutMs?: number): Promise<SettleOutcome> {
     const coalescer = job.report ? this.#settlementsWithReports : this.#settlements
     return coalescer.add(`${verb} ${queue}`, {
       id: job.id,
@@ -124,15 +127,18 @@ export class JobBatcher {
     return results.map((result, index) => (jobs[index]?.generatedId ? ofGeneratedId(result) : result))
   }
 
-  async #postSettlements(items: Settling[]): Promise<boolean[]> {
+  async #postSettlements(items: Settling[]): Promise<SettleOutcome[]> {
     const { verb, queue } = items[0] as Settling
     const jobs = bodyOf('jobs', items)
     const json = verb === 'terminal' ? `{"terminal":true,${jobs.slice(1)}` : jobs
     const timeoutMs = items.reduce((least, own) => Math.min(least, own.timeoutMs ?? least), tryTimeoutMs(json.length))
     const path = `${jobQueuePath(queue)}:${verb === 'terminal' ? 'fail' : verb}`
     const request = { json, deadline: now() + timeoutMs, retry: false, untraced: true }
-    const settled = new Set((await this.#connection.request<JobsAffected>('POST', path, request)).ids)
-    return items.map(({ id }) => settled.has(id))
+    const response = await this.#connection.request<JobsAffected>('POST', path, request)
+    const outcomes = new Map<string, SettleOutcome>()
+    for (const id of response.ids) outcomes.set(id, 'stored')
+    for (const id of response.refunded_ids ?? []) outcomes.set(id, 'refunded')
+    return items.map(({ id }) => outcomes.get(id) ?? 'stale')
   }
 }
 

@@ -3,15 +3,15 @@
 import { hasCode, MillpondError } from '../base/errors.js'
 import { call } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
-import { isUnknownField } from '../http/server.js'
+import { isUnknownField, unsupported } from '../http/server.js'
 import type { JobQueue } from '../queues/job-queue.js'
 import type * as T from '../wire/types.js'
-import { QUEUE_DEFAULTS } from './sending.js'
+import { NEWER, QUEUE_DEFAULTS } from './sending.js'
 
 /** Lists the declared options, which tells one that a deploy has removed from one that an operator has set. */
 const ANNOTATION = 'typescript-task-options'
 /** A queue is not created with defaults for the further options, because older servers refuse their fields. */
-const RESTORABLE = { ...QUEUE_DEFAULTS, tierWeights: null, onFailure: null, onFailureTask: null }
+const RESTORABLE = { ...QUEUE_DEFAULTS, tierWeights: null, ...Object.fromEntries(NEWER.map((name) => [name, null])) }
 
 /** Returns false if the queue exists. */
 export async function createQueue(connection: Connection, name: string, options: T.JobQueueOptions): Promise<boolean> {
@@ -23,9 +23,8 @@ export async function createQueue(connection: Connection, name: string, options:
   } catch (error) {
     if (hasCode(error, 'queue_already_exists')) return false
     if (!(error instanceof MillpondError) || error.status === undefined) throw error
-    const problem = isUnknownField(error, 'onFailure')
-      ? 'this Millpond server does not support onFailure; upgrade it'
-      : error.message
+    const lacking = NEWER.find((option) => isUnknownField(error, option))
+    const problem = lacking ? unsupported(lacking) : error.message
     throw new MillpondError(error.code, `cannot create the job queue ${name}: ${problem}`, { ...error })
   }
 }

@@ -8,17 +8,18 @@ import type * as T from '../wire/types.js'
 import { classesOf } from '../worker/steps/checks.js'
 import type { ErrorClass } from '../worker/steps/types.js'
 import { CONCURRENCY_MAX, type WorkerOptions } from '../worker/worker.js'
+import type { CostOptions } from './cost.js'
 import type { FailureSettings } from './kind.js'
 import { retryFilterOf } from './retry-filter.js'
-import { JOB, pick, QUEUE, sendSettingsOf, type SendSettings } from './sending.js'
+import { pick, SENDER_OPTIONS, sendSettingsOf, type SendSettings } from './sending.js'
 
 const CONCURRENCY = 8
 /** The server's largest `INTERVAL` of seconds. */
 const INTERVAL_MAX_MS = 1e12
 
 const WORKER = ['concurrency', 'timeoutMs', 'groupLimit', 'minPriority', 'maxPriority', 'ignoreGroups']
-const OWN = ['schema', 'signals', 'errors', 'schedule', 'logFailures', 'retryOn', 'noRetryOn']
-const OPTIONS = [...new Set([...OWN, ...WORKER, ...JOB, ...QUEUE])]
+const OWN = ['errors', 'schedule', 'logFailures', 'retryOn', 'noRetryOn']
+const OPTIONS = [...SENDER_OPTIONS, ...OWN, ...WORKER]
 const SCHEDULE = ['expression', 'intervalMs', 'timeZone', 'input', 'missed']
 
 export interface TaskSchedule<Input = unknown> extends Pick<T.ScheduleOptions<Input>, 'timeZone' | 'missed'> {
@@ -51,7 +52,7 @@ export type FailureTask<Input> =
  * stays until that option's declaration changes.
  */
 export interface TaskOptions<Input = unknown>
-  extends Omit<T.JobQueueOptions, 'annotations' | 'onFailure'>, T.JobFilter {
+  extends Omit<T.JobQueueOptions, 'annotations' | 'onFailure' | keyof CostOptions>, CostOptions, T.JobFilter {
   /** Checks the input's JSON at the send and before the handler, which receives the schema's output. Default: none. */
   schema?: StandardSchema
   /** The schema of each signal. The task's handles and waits check the data, and refuse other names. Default: any. */

@@ -30,7 +30,7 @@ export async function enqueueAll(
   const runs: PreparedJob[][] = []
   for (const [index, job] of [...(jobs as PreparedJob[])].entries()) {
     checkPrepared(registry, job, `jobs[${index}]`)
-    const checking = job.task.check(job.job.data, `jobs[${index}].input`)
+    const checking = job.task.checkAndPrice(job.job, `jobs[${index}].input`)
     if (checking) await checking
     const run = runs.at(-1)
     if (run?.[0]?.task === job.task) run.push(job)
@@ -94,7 +94,7 @@ export class FlowBuilder {
       const members = [...this.#jobs.values()]
       if (members.length === 0) return
       this.#isSent = true
-      for (const { prepared, job } of members) await prepared.task.check(job.data, `${job.ref}.input`)
+      for (const { prepared, job } of members) await prepared.task.checkAndPrice(job, `${job.ref}.input`)
       const { queues, session } = this.#registry
       const send = () =>
         sendFlow(

@@ -9,10 +9,12 @@ import { SenderQueues } from './sender-queues.js'
 
 export class TaskQueues extends SenderQueues {
   readonly #session: Session
+  readonly #tasks: ReadonlyMap<string, { settings: Settings }>
 
-  constructor(session: Session, settingsOf: (name: string) => Settings | undefined) {
-    super(session.connection, settingsOf)
+  constructor(session: Session, tasks: ReadonlyMap<string, { settings: Settings }>) {
+    super(session.connection, (name) => tasks.get(name)?.settings)
     this.#session = session
+    this.#tasks = tasks
   }
 
   override sendTo<Result>(names: readonly string[], send: () => Promise<Result>): Promise<Result> {
@@ -30,11 +32,19 @@ export class TaskQueues extends SenderQueues {
         await applyToQueue(this.#session.connection, new JobQueue(this.#session, name), this.optionsOf(name))
     }
     for (const name of names) this.noteExists(name)
+    await this.declareLimits('apply', this.#limitsWithoutTask(), this.#workerId)
   }
 
   /** Takes over the declarations of workers that have gone, as at the end of a rolling deploy. */
   async renew(names: readonly string[], signal: AbortSignal): Promise<void> {
     await this.declare('renew', names, this.#workerId, signal)
+    await this.declareLimits('renew', this.#limitsWithoutTask(), this.#workerId, signal)
+  }
+
+  /** The limit of a task is declared with its queue, and so only by the workers of that task. */
+  #limitsWithoutTask(): string[] {
+    const used = new Set(Array.from(this.#tasks.values(), ({ settings }) => settings.queue.limit))
+    return [...this.limits.keys()].filter((name) => !used.has(name))
   }
 
   get #workerId(): string {

@@ -2,8 +2,10 @@
 
 import { endOfTick } from '../base/clock.js'
 import { invalidField, MillpondError } from '../base/errors.js'
+import type { LimitOptions } from '../wire/types.js'
 import type { Session } from '../worker/session.js'
 import type { Worker } from '../worker/worker.js'
+import type { Limit } from './limit.js'
 import type { TaskOptions } from './options.js'
 import { TaskQueues } from './queues.js'
 import { Task, type TaskHandler } from './task.js'
@@ -22,7 +24,7 @@ export class Registry {
 
   constructor(session: Session) {
     this.session = session
-    this.queues = new TaskQueues(session, (name) => this.tasks.get(name)?.settings)
+    this.queues = new TaskQueues(session, this.tasks)
   }
 
   get postponesRefusedInput(): boolean {
@@ -37,17 +39,33 @@ export class Registry {
   /** A name that returns in a later tick is a reloaded module, as in a development server. In one tick, it is a clash. */
   declare(name: string, options: TaskOptions, handler?: TaskHandler<unknown, unknown>): Task<never> {
     const task = new Task<never>(this, name, options, handler)
-    if (this.#declaredInThisTick.has(name)) throw invalidField('name', name, 'a name that no other task has')
+    if (this.#declaredInThisTick.has(`task ${name}`)) throw invalidField('name', name, 'a name that no other task has')
     const existing = this.tasks.get(name)
     if (handler && !existing?.hasHandler && [...this.running].some(({ coversAll }) => coversAll)) {
       const remedy = 'import its module first, or pass tasks to work()'
       throw new MillpondError('invalid_state', `task ${name} is declared after work(), so it would not run: ${remedy}`)
     }
-    if (this.#declaredInThisTick.size === 0) void endOfTick().then(() => this.#declaredInThisTick.clear())
-    this.#declaredInThisTick.add(name)
+    this.#noteDeclared(`task ${name}`)
     if (existing) existing.replaceWith(task)
     else this.tasks.set(name, task)
     return existing ?? task
+  }
+
+  /** As for a task, a later tick replaces the declaration. Modules that agree can each declare the limit. */
+  declareLimit(name: string, options: LimitOptions): Limit {
+    const limit = this.queues.newLimit(name, options)
+    const earlier = JSON.stringify(this.queues.limits.get(name)?.options)
+    if (this.#declaredInThisTick.has(`limit ${name}`) && earlier !== JSON.stringify(limit.options)) {
+      throw invalidField('name', name, `another name, because that limit is declared as ${earlier}`)
+    }
+    this.#noteDeclared(`limit ${name}`)
+    this.queues.limits.set(name, limit)
+    return limit
+  }
+
+  #noteDeclared(label: string): void {
+    if (this.#declaredInThisTick.size === 0) void endOfTick().then(() => this.#declaredInThisTick.clear())
+    this.#declaredInThisTick.add(label)
   }
 
   /** Runs a send, which `drain` waits for even while it is checking its input or creating its queue. */

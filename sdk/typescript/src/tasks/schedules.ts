@@ -52,7 +52,7 @@ export class TaskSchedules {
     if (!task.settings.schedule) return
     const { input, ...options } = task.settings.schedule
     const job = { data: asJson(input), priority: task.settings.job.priority }
-    await task.check(job.data, 'schedule.input')
+    await task.checkAndPrice(job, 'schedule.input')
     const names = `${[...this.#names].sort().join(' ')} `.slice(0, ANNOTATION_LENGTH_MAX).replace(/ \S*$/, '')
     const annotations = { [TASKS_ANNOTATION]: names, [SETTER_ANNOTATION]: this.#workerId }
     try {

@@ -1,10 +1,12 @@
-/** Creates the queues that tasks send to. It never changes one that exists. */
+/** Creates the queues that tasks send to, and their limits. It never changes one that exists. */
 
 import { warn } from '../base/connect-options.js'
 import { hasCode, MillpondError } from '../base/errors.js'
 import { call } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
+import { rethrowUnsupported } from '../http/server.js'
 import type * as T from '../wire/types.js'
+import { Limit } from './limit.js'
 import { createQueue } from './older-server.js'
 import type { SendSettings } from './sending.js'
 
@@ -22,6 +24,8 @@ export function linkedQueues({ deadLetter, onComplete, onFailure }: T.JobOptions
 }
 
 export class SenderQueues {
+  /** The limits that the client has declared, by name. */
+  readonly limits = new Map<string, Limit>()
   readonly #connection: Connection
   readonly #settingsOf: (name: string) => SendSettings | undefined
   /** The queues that are being created, and with `true` those that are assumed to exist. */
@@ -30,6 +34,11 @@ export class SenderQueues {
   constructor(connection: Connection, settingsOf: (name: string) => SendSettings | undefined) {
     this.#connection = connection
     this.#settingsOf = settingsOf
+  }
+
+  /** Returns a limit that is not in `limits` yet. */
+  newLimit(name: string, options: T.LimitOptions): Limit {
+    return new Limit(this.#connection, name, options, () => this.declareLimits('ensure', [name]))
   }
 
   /** Runs `send` once its queues exist, and again if one has been deleted. */
@@ -89,7 +98,8 @@ export class SenderQueues {
         queue,
         options: { ...this.optionsOf(queue), priority: this.#settingsOf(queue)?.job.priority }
       }))
-      const request = { body: { workerId, mode, queues }, idempotent: true, untraced: true, signal }
+      const limits = this.#declarationsOf(queues.flatMap(({ options }) => options.limit ?? []))
+      const request = { body: { workerId, mode, queues, limits }, idempotent: true, untraced: true, signal }
       let declared: { results: { queue: string; warnings: string[] }[] }
       try {
         declared = await call(connection, 'POST', '/jobs:declare', request)
@@ -104,6 +114,27 @@ export class SenderQueues {
       }
     }
     return true
+  }
+
+  /** Declares limits without a queue. */
+  protected async declareLimits(
+    mode: Mode,
+    names: readonly string[],
+    workerId?: string,
+    signal?: AbortSignal
+  ): Promise<void> {
+    const limits = this.#declarationsOf(names)
+    if (!limits) return
+    const request = { body: { workerId, mode, queues: [], limits }, idempotent: true, untraced: true, signal }
+    await call(this.#connection, 'POST', '/jobs:declare', request).catch((error: unknown) =>
+      rethrowUnsupported(error, 'named limits')
+    )
+  }
+
+  /** Leaves out the limits that are only named here, because an operator or another application sets them. */
+  #declarationsOf(names: readonly string[]): object[] | undefined {
+    const declared = [...new Set(names)].flatMap((name) => this.limits.get(name) ?? [])
+    return declared.length > 0 ? declared.map(({ name, options }) => ({ name, ...options })) : undefined
   }
 
   protected optionsOf(name: string): T.JobQueueOptions {
@@ -125,8 +156,9 @@ function namingQueue(error: unknown, names: readonly string[]): unknown {
   if (!(error instanceof MillpondError) || error.status === undefined) return error
   const [prefix = '', index] = /^queues\[(\d+)\]\.(?:options\.)?/.exec(error.field ?? '') ?? []
   const name = names[Number(index)] ?? names.join(', ')
-  const message = `cannot declare the job queue ${name}: ${error.message.replace(prefix, '')}`
-  return new MillpondError(error.code, message, { ...error, field: error.field?.slice(prefix.length) })
+  const ownName = (text: string) => text.replace(prefix, '').replace(/^cost\b/, 'defaultCost')
+  const message = `cannot declare the job queue ${name}: ${ownName(error.message)}`
+  return new MillpondError(error.code, message, { ...error, field: error.field && ownName(error.field) })
 }
 
 function isMissingQueue(error: unknown): error is MillpondError {

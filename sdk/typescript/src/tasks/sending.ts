@@ -6,15 +6,18 @@ import type { StandardSchema } from '../wire/schema.js'
 import { checkName, checkSchema } from '../wire/signals.js'
 import type { SignalSchemas } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
+import { checkCostOptions, type Cost, type CostOptions } from './cost.js'
 
 const NAME = /^(?!\.\.?$)[\w.~-]{1,255}$/
 const DAY_MS = 86_400_000
 
 /** These have no defaults here, because servers before 0.5.0 refuse their fields. */
 const FAILURE = ['onFailure', 'onFailureTask'] as const
-type FailureOption = (typeof FAILURE)[number]
+const LIMITING = ['limit', 'cost', 'circuitBreaker'] as const
+export const NEWER = [...FAILURE, ...LIMITING]
+type NewerOption = (typeof NEWER)[number]
 
-const JOB_DEFAULTS: Required<Omit<T.JobOptions, FailureOption>> = {
+const JOB_DEFAULTS: Required<Omit<T.JobOptions, NewerOption>> = {
   retryLimit: 3,
   retryDelayMs: 1000,
   retryBackoff: true,
@@ -30,17 +33,17 @@ const JOB_DEFAULTS: Required<Omit<T.JobOptions, FailureOption>> = {
 }
 
 /** What a task's queue has for an option that the task does not declare. */
-export const QUEUE_DEFAULTS: Required<Omit<T.JobQueueChanges, 'annotations' | 'fair' | 'tierWeights' | FailureOption>> =
-  {
-    ...JOB_DEFAULTS,
-    rateLimit: null,
-    groupRateLimit: null,
-    concurrencyMax: null,
-    warningSize: 10_000
-  }
+export const QUEUE_DEFAULTS: Required<Omit<T.JobQueueChanges, 'annotations' | 'fair' | 'tierWeights' | NewerOption>> = {
+  ...JOB_DEFAULTS,
+  rateLimit: null,
+  groupRateLimit: null,
+  concurrencyMax: null,
+  warningSize: 10_000
+}
 
-export const JOB = [...Object.keys(JOB_DEFAULTS), ...FAILURE, 'priority']
-export const QUEUE = [...Object.keys(QUEUE_DEFAULTS), ...FAILURE, 'policy', 'fair', 'tierWeights']
+const JOB = [...Object.keys(JOB_DEFAULTS), ...FAILURE, 'priority']
+const QUEUE = [...Object.keys(QUEUE_DEFAULTS), ...NEWER, 'policy', 'fair', 'tierWeights']
+export const SENDER_OPTIONS = [...new Set(['schema', 'signals', ...JOB, ...QUEUE, 'defaultCost'])]
 
 /** A task that needs no input can be called without one. */
 export type Arguments<Input, Options> = undefined extends Input
@@ -50,31 +53,36 @@ export type Arguments<Input, Options> = undefined extends Input
 export interface SendSettings {
   schema: StandardSchema | undefined
   signals: SignalSchemas | undefined
+  cost: Cost | undefined
   job: T.SendOptions
   queue: T.JobQueueOptions
 }
 
-export function checkTaskName(name: string): void {
+export function checkDeclaredName(name: string): void {
   if (typeof name !== 'string' || !NAME.test(name)) {
     throw invalidField('name', name, '1 to 255 letters, digits and _.~-')
   }
 }
 
-export function sendSettingsOf(options: {
-  schema?: StandardSchema
-  signals?: SignalSchemas
-  onFailure?: unknown
-}): SendSettings {
-  const { schema, signals, ...rest } = options
+export function sendSettingsOf(
+  options: CostOptions & {
+    schema?: StandardSchema
+    signals?: SignalSchemas
+    onFailure?: unknown
+  }
+): SendSettings {
+  const { schema, signals, cost, defaultCost, ...rest } = options
   if (schema !== undefined) checkSchema('schema', schema)
   if (signals !== undefined) checkObject('signals', signals)
   for (const [name, each] of Object.entries(signals ?? {})) {
     checkName(name)
     checkSchema(`signals.${name}`, each)
   }
-  rest.onFailure = failureQueueOf(rest.onFailure)
+  checkCostOptions(options)
+  rest.onFailure = nameOf('onFailure', rest.onFailure, 'a task or its name')
+  rest.limit = nameOf('limit', rest.limit, 'the result of limit() or its name')
   toWire(rest)
-  return { schema, signals, job: pick(rest, JOB), queue: pick(rest, QUEUE) }
+  return { schema, signals, cost, job: pick(rest, JOB), queue: pick({ ...rest, cost: defaultCost }, QUEUE) }
 }
 
 export function pick(options: object, names: string[]): object {
@@ -96,8 +104,8 @@ export function withDeclared<Options extends T.SendOptions>(
   return options
 }
 
-function failureQueueOf(given: unknown): string | null | undefined {
+function nameOf(field: string, given: unknown, expected: string): string | null | undefined {
   if (given === undefined || given === null || typeof given === 'string') return given
   if (isObject(given) && typeof given.name === 'string') return given.name
-  throw invalidField('onFailure', given, 'a task or its name')
+  throw invalidField(field, given, expected)
 }

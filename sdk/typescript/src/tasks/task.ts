@@ -17,13 +17,14 @@ import { chunkJson } from '../worker/chunks.js'
 import { SurrogateJoiner } from '../worker/surrogates.js'
 import { HandlerSteps } from '../worker/steps/handler-steps.js'
 import { LocalJournal } from '../worker/steps/local.js'
+import { costOf } from './cost.js'
 import { JobHandle, type Sent } from './handle.js'
 import { taskJob, type TaskJob } from './job.js'
 import { LocalCalls } from './local-calls.js'
 import { settingsOf, type Settings, type TaskOptions } from './options.js'
 import type { RefusedInputs } from './refused-inputs.js'
 import { linkedQueues } from './sender-queues.js'
-import { checkTaskName, QUEUE_DEFAULTS, withDeclared, type Arguments } from './sending.js'
+import { checkDeclaredName, QUEUE_DEFAULTS, withDeclared, type Arguments } from './sending.js'
 
 /** Returning completes the job with that result, which must be JSON. Throwing fails the attempt. */
 export type TaskHandler<Input, Output, Signals extends SignalSchemas = SignalSchemas> = (
@@ -81,7 +82,7 @@ declare module '../queues/job-batches/types.js' {
 /** A task, from `Millpond.task`. */
 export class Task<Input = void, Output = unknown, Signals extends SignalSchemas = SignalSchemas> {
   readonly name: string
-  /** The task's queue, for calls such as `pause` and `findJobs`. Its own sends skip the schema. */
+  /** The task's queue, for calls such as `pause` and `findJobs`. Its own sends skip the schema and `cost`. */
   readonly queue: JobQueue<unknown, Json<Output>>
   /** @internal */
   settings: Settings
@@ -93,7 +94,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
 
   /** @internal */
   constructor(registry: TaskSender, name: string, options: TaskOptions, handler?: TaskHandler<unknown, Output>) {
-    checkTaskName(name)
+    checkDeclaredName(name)
     if (handler !== undefined) checkFunction('handler', handler)
     this.name = name
     this.#subject = `the input of task ${name}`
@@ -130,9 +131,12 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   enqueue(input?: unknown, given?: EnqueueOptions): Promise<JobHandle<Json<Output>, Signals>> {
     return this.registry.sending(async () => {
       const text = encode('input', input)
-      const [data, options] = [JSON.parse(text) as unknown, withDeclared(this.settings.job, given)]
-      const checking = this.check(data, 'input', text)
+      const declared = withDeclared(this.settings.job, given)
+      const job = { data: JSON.parse(text) as unknown, cost: declared.cost }
+      const checking = this.checkAndPrice(job, 'input', text)
       if (checking) await checking
+      const { data, cost } = job
+      const options = cost === undefined ? declared : { ...declared, cost }
       const queues = [this.name, ...linkedQueues(options)]
       return this.handle(await this.registry.queues.sendTo<Sent>(queues, () => this.queue.send(data, options)))
     })
@@ -191,14 +195,18 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     }
   }
 
-  /** @internal Checks a payload before its send. Returns a promise only if the schema is asynchronous. */
-  check(data: unknown, field: string, text?: string): Promise<unknown> | undefined {
-    const { schema } = this.settings
-    if (!schema) return undefined
+  /** @internal Checks a job's payload before its send, and sets its cost. Returns a promise only if the schema does. */
+  checkAndPrice(job: T.NewJob<unknown>, field: string, text?: string): Promise<void> | undefined {
+    const { schema, cost } = this.settings
+    if (!schema && !cost) return undefined
     const wording = { subject: this.#subject, field, hidesValues: this.#hidesValues }
+    const price = (input: unknown): undefined => {
+      if (cost && job.cost === undefined) job.cost = costOf(cost, input, wording)
+    }
     // A validator may change its argument, and the worker would then transform it twice.
-    const parsed = parse(schema, JSON.parse(text ?? JSON.stringify(data)), wording)
-    return isPromise(parsed) ? parsed : undefined
+    const data: unknown = JSON.parse(text ?? JSON.stringify(job.data))
+    const parsed = schema ? parse(schema, data, wording) : data
+    return isPromise(parsed) ? parsed.then(price) : price(parsed)
   }
 
   /** @internal */

@@ -4,6 +4,7 @@ import { checkInteger, invalidField, messageOf, MillpondError, refuseUnknown } f
 import { isJobId } from '../base/ids.js'
 import { fromWire } from '../wire/convert.js'
 import type { JobInput } from '../wire/parts.js'
+import { COST_MAX } from '../wire/request-limits.js'
 import type { NewJob } from '../wire/types.js'
 
 const DATA_BYTES_MAX = 4 << 20
@@ -86,7 +87,8 @@ const CHECKS: Record<keyof NewJob<unknown>, Check | undefined> = {
   onComplete: text(255),
   onFailure: text(255),
   onFailureTask: text(255),
-  rerunLost: boolean
+  rerunLost: boolean,
+  cost: between(0, COST_MAX)
 }
 const FIELDS = Object.keys(CHECKS) as (keyof typeof CHECKS)[]
 

@@ -14,7 +14,7 @@ const VERBATIM = new Set([
 const TIME = /^(time|.*_time|start_at|seen_at|started_at|.*_until|since|until|deadline)$/
 const DURATIONS = new Set([
   ...['retry_delay', 'retry_delay_max', 'expire_in', 'retention', 'delete_after', 'heartbeat', 'delay', 'throttle'],
-  ...['wait', 'grace', 'min_interval', 'look_back', 'bucket', 'statistics_retention', 'linger'],
+  ...['wait', 'grace', 'min_interval', 'look_back', 'bucket', 'statistics_retention', 'linger', 'max_open'],
   ...['visibility_timeout', 'max_wait', 'ttl', 'initial', 'per', 'dedup_window', 'debounce_delay', 'debounce_delay_max']
 ])
 

@@ -127,6 +127,8 @@ export interface JobStep {
   error?: unknown
   /** How often a `run` was tried, if it has failed at all. */
   tries?: number
+  /** The tries that used none of its `retries`, because a circuit breaker was open. */
+  triesRefunded?: number
   /** True for a failure after the step's own `retries`. */
   final?: boolean
   startTime: Date

@@ -3,6 +3,7 @@
 export type { AttemptOutcome, JobState, Policy, RefusalReason } from './generated.js'
 export type * from './types/flows.js'
 export type * from './types/jobs.js'
+export type * from './types/limits.js'
 export type * from './types/options.js'
 export type * from './types/queues.js'
 export type * from './types/requests.js'

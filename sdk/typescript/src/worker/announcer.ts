@@ -32,7 +32,7 @@ export function announcer(logsFailures: boolean): WorkerKind<ActiveJob>['announc
     const announcing: Promise<void> = Promise.all([verb === 'fail' && runsAgain(lease), earlier])
       .then(([retried]) => {
         track(listeners.emit(retried ? 'retried' : 'failed', { job, error, durationMs }, report))
-        if (logsFailures) console.error(failureLine(job, retried, error, stepFailure?.name))
+        if (logsFailures) console.error(failureLine(lease, retried, error, stepFailure?.name))
       })
       .catch(report)
       .finally(() => pending.get(job.id) === announcing && pending.delete(job.id))
@@ -44,14 +44,17 @@ export function announcer(logsFailures: boolean): WorkerKind<ActiveJob>['announc
 /** A job with retries left ends if its `stately` key has another retry, or after a cancel with `finishActive`. */
 async function runsAgain(lease: Lease<ActiveJob>): Promise<boolean> {
   const { retryCount, retryLimit } = lease.job
-  if (retryCount >= retryLimit) return false
-  // If the job cannot be read, its retry limit decides.
+  if (lease.requests.isRefunded) return true
+  const hasRetries = retryCount < retryLimit
+  // A lost response may have reported a refund.
+  if (!hasRetries && !lease.requests.isUncertain) return false
   const job = await lease.requests.read(now() + TRY_TIMEOUT_MS).catch(() => undefined)
-  return job?.retry_count !== retryCount || (job.state !== 'failed' && job.state !== 'cancelled')
+  if (!job) return hasRetries
+  return job.retry_count !== retryCount || (job.state !== 'failed' && job.state !== 'cancelled')
 }
 
 function failureLine(
-  { queue, id, retryCount, retryLimit }: ActiveJob,
+  { job: { queue, id, retryCount, retryLimit }, requests }: Lease<ActiveJob>,
   retried: boolean,
   error: unknown,
   step?: string
@@ -61,8 +64,9 @@ function failureLine(
   const text = [own, ...causes.slice(-1)].map(headingOf).join('; caused by ')
   const attempt = `attempt ${retryCount + 1} of ${retryLimit + 1}`
   const fate = retried ? 'will be retried' : 'will not be retried'
+  const refund = requests.isRefunded ? ' without using a retry, because the circuit breaker is open' : ''
   const place = step === undefined ? '' : ` at step ${JSON.stringify(step)}`
-  return `millpond: task ${queue}: job ${id} failed${place} in ${attempt} and ${fate}: ${text}`
+  return `millpond: task ${queue}: job ${id} failed${place} in ${attempt} and ${fate}${refund}: ${text}`
 }
 
 /** Returns an error's text without its stack, as one bounded line. */

@@ -11,6 +11,7 @@ import type { Cancellation } from '../wire/generated.js'
 import { AttemptTrace } from './attempt-trace.js'
 import { afterRepeats } from './heartbeat/repeats.js'
 import type { HeartbeatThread } from './heartbeat/thread.js'
+import { storeHolds } from './holds.js'
 import { Lease, type ReplaceRefused } from './lease.js'
 import type { Owner } from './owner.js'
 import { GRACE_MS, leaseLost, RELEASE, type LeasedJob, type Settlement } from './settlement.js'
@@ -334,8 +335,8 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     let settlements = leases.map(settlementOf)
     if (this.#kind.conclude) settlements = await this.#kind.conclude(leases, settlements)
     this.trace?.end(settlements, this.#abortReason)
-    const holdMs = settlements.reduce((most, own) => Math.max(most, own.holdMs ?? 0), 0)
-    if (holdMs > 0) await this.owner.loop?.hold(holdMs)
+    if (settlements.some(({ hold }) => hold))
+      await this.owner.loop?.fetchAfter(storeHolds(this.owner, leases, settlements))
     const settling = this.trace
       ? [this.trace.settle(leases, settlements)]
       : leases.map((lease, index) => lease.settle(settlements[index] as Settlement))

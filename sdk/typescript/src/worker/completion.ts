@@ -72,7 +72,8 @@ export async function completeInTransaction(
   const running = session.leases.get(id)
   const lease = running?.queue === queue && running.job.leaseGeneration === leaseGeneration ? running : undefined
   const fence = { lease_generation: leaseGeneration }
-  const renew = () => lease?.renew() ?? session.batcher.settle('touch', queue, { id, ...fence })
+  const renew = async () =>
+    lease?.renew() ?? (await session.batcher.settle('touch', queue, { id, ...fence })) !== 'stale'
   for (let renewals = 0; (await transaction.call('complete', queue, { id, fence, output })) !== 'true'; renewals++) {
     // After an outage, a lease is overdue in SQL until the server has extended it.
     if (renewals === SQL_RENEWALS_MAX || !(await renew())) throw leaseLost(id)

@@ -10,6 +10,9 @@ const DAY_MS = 86_400_000
 /** @internal */
 export const DELAY_MAX_MS = 36_500 * DAY_MS
 const HOLD_MAX_MS = 14 * DAY_MS
+const HOLDS = ['queue', 'group', 'limit'] as const
+
+export type Hold = (typeof HOLDS)[number]
 
 /** Thrown by a handler, runs the job again after `delayMs` without using an attempt. */
 export class SnoozeError extends Error {
@@ -18,18 +21,23 @@ export class SnoozeError extends Error {
   }
 
   override readonly name: string = 'SnoozeError'
-  /** Up to 100 years, or 14 days with `holdQueue`. A negative delay is 0. */
+  /** Up to 100 years, or 14 days with a hold. A negative delay is 0. */
   readonly delayMs: number
-  /** Whether the whole queue is held for the same time. Default: false. */
+  /** What is held for the same time: the job's queue, its group, or all queues of its limit. Default: nothing. */
+  readonly hold?: Hold | undefined
+  /** The same as `hold: 'queue'`. */
   readonly holdQueue: boolean
 
-  constructor(options: { delayMs: number; holdQueue?: boolean; cause?: unknown }) {
-    refuseUnknown(options, ['delayMs', 'holdQueue', 'cause'])
-    const { delayMs, holdQueue = false } = options
+  constructor(options: { delayMs: number; hold?: Hold; holdQueue?: boolean; cause?: unknown }) {
+    refuseUnknown(options, ['delayMs', 'hold', 'holdQueue', 'cause'])
+    const { delayMs, holdQueue = false, hold = holdQueue ? 'queue' : undefined } = options
     if (typeof holdQueue !== 'boolean') throw invalidField('holdQueue', holdQueue, 'a boolean')
+    if (hold !== undefined && !HOLDS.includes(hold)) throw invalidField('hold', hold, 'queue, group or limit')
+    if (holdQueue && hold !== 'queue') throw invalidField('hold', hold, 'none with holdQueue')
     super(`snoozed for ${delayMs} ms`, options)
-    this.delayMs = checkDelay(delayMs, holdQueue ? HOLD_MAX_MS : DELAY_MAX_MS)
-    this.holdQueue = holdQueue
+    this.delayMs = checkDelay(delayMs, hold ? HOLD_MAX_MS : DELAY_MAX_MS)
+    this.hold = hold
+    this.holdQueue = hold === 'queue'
   }
 }
 

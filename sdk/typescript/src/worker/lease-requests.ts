@@ -6,7 +6,7 @@
 import { now } from '../base/clock.js'
 import { hasCode, isQueueGone, MillpondError } from '../base/errors.js'
 import { isOutage, persist, TRY_TIMEOUT_MS } from '../http/retry.js'
-import type { Verb } from '../send/batching.js'
+import type { SettleOutcome, Verb } from '../send/batching.js'
 import { duration } from '../wire/convert.js'
 import type { Job } from '../wire/generated.js'
 import { jobPath } from '../wire/paths.js'
@@ -23,11 +23,22 @@ export class LeaseRequests {
   readonly #owner: Owner
   readonly #job: LeasedJob
   #isUncertain = false
+  #isRefunded = false
   #isClosed = false
 
   constructor(owner: Owner, job: LeasedJob) {
     this.#owner = owner
     this.#job = job
+  }
+
+  /** Whether the response to a settlement may have been lost. */
+  get isUncertain(): boolean {
+    return this.#isUncertain
+  }
+
+  /** Whether the server has reported that the failure used no retry. */
+  get isRefunded(): boolean {
+    return this.#isRefunded
   }
 
   /** Ends all repeats. */
@@ -38,7 +49,7 @@ export class LeaseRequests {
   /** Tries once to send a heartbeat, and returns whether the lease is held. */
   touch(timeoutMs = TRY_TIMEOUT_MS): Promise<boolean> {
     const job = { id: this.#job.id, lease_generation: this.#job.leaseGeneration }
-    return this.#owner.session.batcher.settle('touch', this.#owner.queue, job, timeoutMs).catch(falseIfQueueIsGone)
+    return this.#isAccepted(this.#owner.session.batcher.settle('touch', this.#owner.queue, job, timeoutMs))
   }
 
   /** Tries once to read the job's current state. */
@@ -80,7 +91,14 @@ export class LeaseRequests {
     // If the combined request fails, the separate one finds out what is wrong.
     const stored = combined && (await combined.catch(note))
     if (typeof stored === 'boolean') return stored
-    return this.persist(() => session.batcher.settle(verb, queue, job), note).catch(falseIfQueueIsGone)
+    return this.#isAccepted(this.persist(() => session.batcher.settle(verb, queue, job), note))
+  }
+
+  #isAccepted(request: Promise<SettleOutcome>): Promise<boolean> {
+    return request.then((outcome) => {
+      this.#isRefunded ||= outcome === 'refunded'
+      return outcome !== 'stale'
+    }, falseIfQueueIsGone)
   }
 
   /** Finds out what became of the transaction in which the handler completed the job. */
@@ -110,7 +128,7 @@ export class LeaseRequests {
       if (hasCode(error, 'job_not_found')) return true
       return falseIfQueueIsGone(error)
     }
-    // A job with `rerun_lost` runs again under the same retry count.
+    // After a refund, or with `rerun_lost`, a job runs again under the same retry count.
     const startedThen = (time?: string) => !startTime || Date.parse(time ?? '') === startTime.getTime()
     const isThisAttempt = job.retry_count === retryCount && startedThen(job.start_time)
     if (job.state === 'completed' && isThisAttempt) return true

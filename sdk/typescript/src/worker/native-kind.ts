@@ -33,8 +33,9 @@ export function failure(reason: unknown): Settlement {
 
 /** Returns the settlement for what a handler has thrown. */
 export function rejection(reason: unknown): Settlement {
+  // The error of an older copy of the SDK has only `holdQueue`.
   if (reason instanceof SnoozeError)
-    return { verb: 'release', delayMs: reason.delayMs, holdMs: reason.holdQueue ? reason.delayMs : 0 }
+    return { verb: 'release', delayMs: reason.delayMs, hold: reason.holdQueue ? 'queue' : reason.hold }
   return reason instanceof RetryAfterError ? { ...failure(reason), delayMs: reason.delayMs } : failure(reason)
 }
 

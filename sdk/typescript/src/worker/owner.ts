@@ -23,8 +23,8 @@ export interface FetchLoop {
   completeWithFetch(job: FencedJob): Promise<boolean | undefined> | undefined
   /** Counts a finished job against the worker's concurrency while reports have a backlog, until the result is called. */
   keepSlot(): () => void
-  /** Holds the queue for a settlement with `holdMs`. It must not reject. */
-  hold(delayMs: number): Promise<void>
+  /** Waits for holds to be stored, and starts no fetch meanwhile. `holding` must not reject. */
+  fetchAfter(holding: Promise<unknown>): Promise<void>
   /** Receives the listeners of an event that are still running. They must not reject. */
   onListening(running: Promise<unknown>): void
   /** Receives, possibly more than once, a lease that ends before its handler has ended and sent its last report. */

@@ -3,7 +3,8 @@
 import { MillpondError } from '../base/errors.js'
 import type { Verb } from '../send/batching.js'
 import type { AbortReason } from '../wire/generated.js'
-import type { TraceContext } from '../wire/types.js'
+import type { Group, TraceContext } from '../wire/types.js'
+import type { Hold } from './delays.js'
 
 /** Keeps the lease past the job's expiry, so that the handler's timeout error is the one that is stored. */
 export const GRACE_MS = 5000
@@ -16,6 +17,7 @@ export interface LeasedJob {
   retryCount: number
   expireInMs: number
   heartbeatMs?: number
+  group?: Group
   startTime?: Date
   traceContext?: TraceContext
 }
@@ -45,8 +47,8 @@ export interface Settlement {
   /** With `waitFor`: the job also runs again after this long. */
   resumeAfterMs?: number
   stepFailure?: StepFailure
-  /** How long the worker holds the queue, before it sends the settlement. */
-  holdMs?: number
+  /** What the worker holds for `delayMs`, before it sends the settlement. */
+  hold?: Hold
   /** The settlement is sent once this resolves. */
   after?: Promise<unknown>
   /** Whether a completion that the handler sent itself may have been stored. */

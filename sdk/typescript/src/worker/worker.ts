@@ -6,7 +6,6 @@
 import { defer, endOfTick, now, sleep, TIMER_MAX_MS, until } from '../base/clock.js'
 import { checkFunction, checkInteger, hasCode, messageOf, refuseUnknown } from '../base/errors.js'
 import { TransientMap } from '../base/transient-map.js'
-import { call } from '../http/api.js'
 import { countThatFits } from '../http/coalescer.js'
 import { Overlap, OVERLAP_JOBS_MIN } from '../http/overlap.js'
 import { STOP_MARGIN_MS } from '../http/retry.js'
@@ -15,7 +14,6 @@ import { activeJobOf } from '../wire/active-job.js'
 import { rethrowWithClientField, toWire } from '../wire/convert.js'
 import type { Cancellation, JobFetchInput } from '../wire/generated.js'
 import type { WatchFilter } from '../wire/parts.js'
-import { jobQueuePath } from '../wire/paths.js'
 import { JOBS_PER_REQUEST, LONG_POLL } from '../wire/request-limits.js'
 import type { ActiveJob, JobFilter } from '../wire/types.js'
 import { Attempt, type WorkerKind } from './attempt.js'
@@ -109,7 +107,7 @@ export class Worker {
   readonly #overtaking = new Set<string[]>()
   /** The leases that have ended, until their handlers have ended too and sent their last reports. */
   readonly #outlived = new Set<RunningLease>()
-  /** The holds of the queue that are in flight. */
+  /** The holds that are in flight. */
   readonly #holds = new Set<Promise<unknown>>()
   /** The events whose listeners are still running. */
   readonly #listening = new Set<Promise<unknown>>()
@@ -145,7 +143,7 @@ export class Worker {
           this.#stop && (now() - this.#stop.startedAt) / Math.max(this.#stop.deadline - this.#stop.startedAt, 1),
         completeWithFetch: (job) => this.#completeWithFetch(job),
         keepSlot: () => this.#keepSlot(),
-        hold: (delayMs) => this.#hold(delayMs),
+        fetchAfter: (holding) => this.#fetchAfter(holding),
         onListening: (running) => {
           this.#listening.add(running)
           void running.then(() => this.#listening.delete(running))
@@ -324,12 +322,7 @@ export class Worker {
     return new Promise((resolve, reject) => completions.push({ id: job.id, json, resolve, reject }))
   }
 
-  async #hold(delayMs: number): Promise<void> {
-    const { session, queue } = this.#owner
-    const request = { body: { delayMs }, idempotent: true, untraced: true }
-    const holding = call(session.connection, 'POST', `${jobQueuePath(queue)}:hold`, request).catch((error: unknown) =>
-      this.#owner.report(error)
-    )
+  async #fetchAfter(holding: Promise<unknown>): Promise<void> {
     this.#holds.add(holding)
     await holding
     this.#holds.delete(holding)

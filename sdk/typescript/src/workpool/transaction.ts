@@ -122,8 +122,8 @@ export class Transaction {
   /** A completion with nothing else to commit can share a request with others. */
   async #completeOnly({ queue, complete }: Completion, signal: AbortSignal): Promise<void> {
     const { batcher } = this.#stores
-    const stored = await this.throughOutage(() => batcher.settle('complete', queue, complete), signal)
-    if (!stored) throw this.#refused('lease_lost')
+    const outcome = await this.throughOutage(() => batcher.settle('complete', queue, complete), signal)
+    if (outcome === 'stale') throw this.#refused('lease_lost')
   }
 
   /** Repeats a request that the task's completion needs through an outage, until the task is aborted. */

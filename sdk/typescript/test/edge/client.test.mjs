@@ -16,7 +16,9 @@ test('generated sends store the same jobs and throw the same errors as in the ma
   await Promise.all([reader.ensureEnvironment(), main.ensureEnvironment()])
   const schema = z.object({ to: z.string().trim() })
   const declared = { schema, priority: 2, retryLimit: 7, concurrencyMax: 3, onFailure: { name: 'refund' } }
-  const [edgeTask, mainTask] = [new Millpond(ours), main].map((app) => app.task('mail', declared))
+  const [edgeTask, mainTask] = [new Millpond(ours), main].map((app) =>
+    app.task('mail', { ...declared, limit: app.limit('post', { max: 9, perMs: 1000 }), cost: ({ to }) => to.length })
+  )
   const outcome = (task, args) =>
     task.enqueue(...args).then(
       async (handle) => {
@@ -31,6 +33,7 @@ test('generated sends store the same jobs and throw the same errors as in the ma
   )
   const option = fc.constantFrom(
     ...[{ id: newJobId() }, { dedupKey: 'a' }, { priority: 9 }, { priority: undefined }, { deadLetter: 'dead' }],
+    ...[{ cost: 0 }, { cost: 10 }],
     ...[{ delayMs: 3_600_000 }, { delay: 1 }, { retryLimit: -1 }, { typo: 1 }, { data: 1 }, { requestTimeoutMs: 0 }]
   )
   const options = fc.array(option, { maxLength: 2 }).map((parts) => Object.assign({}, ...parts))

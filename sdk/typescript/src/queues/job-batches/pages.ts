@@ -47,7 +47,7 @@ export async function checkJob(session: Session, given: BatchJob, field: string)
   if (prepared?.task?.registry?.session !== session) {
     throw invalidField(field, given, 'the result of prepare() on a task of this client, or an object with a queue name')
   }
-  await prepared.task.check(prepared.job.data, `${field}.input`)
+  await prepared.task.checkAndPrice(prepared.job, `${field}.input`)
   return { queue: prepared.queue.name, job: prepared.job, prepared }
 }
 

@@ -16,7 +16,7 @@ export interface TaskSender {
 // eslint-disable-next-line @typescript-eslint/no-unused-vars
 export interface TaskMember<Result = unknown> {
   /** @internal */
-  readonly task: { registry: TaskSender; check(data: unknown, field: string): Promise<unknown> | undefined }
+  readonly task: { registry: TaskSender; checkAndPrice(job: NewJob<unknown>, field: string): Promise<void> | undefined }
   /** @internal */
   readonly job: NewJob<unknown>
   /** @internal */

@@ -40,6 +40,8 @@ export interface JobOptions {
   onFailureTask?: string | null
   /** Rerun a job after a missed heartbeat without using an attempt. The tenth in a row fails. Default: false. */
   rerunLost?: boolean
+  /** What each start uses of the queue's named `limit`, 0 to 10^12; `null` removes it. Default: 1. */
+  cost?: number | null
 }
 
 export interface StoredJobOptions {
@@ -57,6 +59,7 @@ export interface StoredJobOptions {
   onFailure?: string
   onFailureTask?: string
   rerunLost?: boolean
+  cost?: number
 }
 
 export interface SendOptions extends JobOptions {

@@ -1,6 +1,7 @@
 /** The settings, status and workers of a job queue. */
 
 import type { Policy } from '../generated.js'
+import type { BreakerStatus, CircuitBreakerOptions, HeldGroup } from './limits.js'
 import type { JobOptions, SendOptions, StoredJobOptions } from './options.js'
 import type { Sample } from './statistics.js'
 
@@ -47,6 +48,10 @@ export interface JobQueueChanges extends JobOptions {
   rateLimit?: RateLimit | null
   /** The limit of each `group.id`; `null` removes it. Default: none. */
   groupRateLimit?: RateLimit | null
+  /** The name of a limit that exists, which other queues can share; `null` removes it. Default: none. */
+  limit?: string | null
+  /** Stop delivery while jobs keep failing with the same kind of error, without using their retries. Default: off. */
+  circuitBreaker?: boolean | CircuitBreakerOptions | null
   /** Maximum active jobs across all workers, 1 or more; `null` removes it. Default: none. */
   concurrencyMax?: number | null
   /** Serve the groups in turn. Needs the `standard` policy, and an update can only repeat it. Default: false. */
@@ -101,6 +106,8 @@ export interface JobQueueInfo {
     annotations: Record<string, string>
     rateLimit?: RateLimit
     groupRateLimit?: RateLimit
+    limit?: string
+    circuitBreaker?: Required<CircuitBreakerOptions>
     concurrencyMax?: number
   }
   /** Absent unless a task has declared the queue. */
@@ -128,6 +135,12 @@ export interface JobQueueInfo {
     pauseTime?: Date
     /** Set while the queue is held. */
     heldUntil?: Date
+    /** Set while its named limit is held. */
+    limitHeldUntil?: Date
+    /** The first 100 held groups. Absent if there are none. */
+    heldGroups?: HeldGroup[]
+    /** Absent if all are closed. */
+    breakers?: BreakerStatus[]
     backlogWarning: boolean
     activeKeys?: string[]
     /** Why the queue is or is not delivering. */

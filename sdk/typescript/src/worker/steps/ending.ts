@@ -71,7 +71,7 @@ export async function endThrown(
   reason: unknown,
   passed: Call[]
 ): Promise<StepFailure & { isFree: boolean }> {
-  const { unsaved, journal, settings } = runner
+  const { unsaved } = runner
   const misread = passed.find(
     (call) => call.failure?.replayed?.hasClass === false && runner.history.lacksReactionTo(call)
   )
@@ -91,10 +91,6 @@ export async function endThrown(
     (call) => !stands(call) && !call.failure?.keepsSignal && (isTerminal || !isInVain(call))
   )
   if (repeated.some(isInVain)) repeated.push(...[...unsaved.outcomes.keys()].filter(isInVain))
-  const isStale = ({ failure }: Call) =>
-    failure?.replayed !== undefined &&
-    (!failure.replayed.hasClass ||
-      (failure.replayed.retryCount !== journal.job.retryCount && settings.mayRetry?.(reason) !== false))
   if (!isSnooze || passed.length === 0) warnAboutRetry(runner, passed, stands)
   await storeIfPossible(runner, () =>
     Promise.all([...unsaved.outcomes].map(([call, write]) => storeForRetry(runner, call, write)))
@@ -105,8 +101,19 @@ export async function endThrown(
     numbers: numbersOf(new Set([...repeated, ...final])),
     wait: repeated.find(({ kind }) => kind === 'wait')?.stored?.number,
     isFinal: isOnlyCalls || (final.length > 0 && repeated.length === 0),
-    isFree: !isTerminal && !isSnooze && repeated.length > 0 && repeated.every(isStale)
+    isFree: !isTerminal && !isSnooze && repeated.length > 0 && (await areStale(runner, repeated, reason))
   }
+}
+
+/** Returns whether each failure was replayed without its class, or comes from an attempt that has already failed. */
+async function areStale({ journal, settings }: StepRunner, calls: Call[], reason: unknown): Promise<boolean> {
+  if (!calls.every(({ failure }) => failure?.replayed)) return false
+  const exact = calls.filter(({ failure }) => failure?.replayed?.hasClass)
+  if (exact.length > 0 && settings.mayRetry?.(reason) === false) return false
+  const recent = exact.filter(({ failure }) => failure?.replayed?.retryCount === journal.job.retryCount)
+  if (recent.length === 0) return true
+  const refundTime = (await journal.readRefundTime?.()) ?? -Infinity
+  return recent.every(({ stored }) => Number(stored?.endTime) <= refundTime)
 }
 
 function warnAboutRetry(

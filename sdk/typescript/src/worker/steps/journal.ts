@@ -4,6 +4,7 @@ import { now, until } from '../../base/clock.js'
 import { hasCode, isQueueGone, MillpondError, TerminalError } from '../../base/errors.js'
 import { wellFormedJson } from '../../base/well-formed.js'
 import { checkDecoded } from '../../codec/bodies.js'
+import { TRY_TIMEOUT_MS } from '../../http/retry.js'
 import { duration, fromWire } from '../../wire/convert.js'
 import type { JobStepResult } from '../../wire/generated.js'
 import type { ActiveJob } from '../../wire/types.js'
@@ -88,6 +89,16 @@ export class LeaseJournal implements Journal {
       server.noteLacking('step_order')
       return this.store(write)
     }
+  }
+
+  async readRefundTime(): Promise<number | undefined> {
+    // A failure leaves its error as the output.
+    if (!this.job.output) return undefined
+    const job = await this.#lease.requests.read(now() + TRY_TIMEOUT_MS).catch(() => undefined)
+    const refunded = job?.attempts?.findLast(
+      ({ number, outcome }) => outcome === 'failed' && number === this.job.retryCount + 1
+    )
+    return refunded && Date.parse(refunded.end_time)
   }
 
   trace<T>({ name, occurrence }: StepKey, run: () => Promise<T>): Promise<T> {

@@ -1,10 +1,11 @@
 /** The requests for a job's steps and signals that need no lease. */
 
-import { hasCode, MillpondError, refuseUnknown } from '../../base/errors.js'
+import { refuseUnknown } from '../../base/errors.js'
 import { encode } from '../../base/exact-json.js'
 import { newJobId } from '../../base/ids.js'
 import { call, type CallOptions } from '../../http/api.js'
 import type { Connection } from '../../http/connection.js'
+import { rethrowUnsupported } from '../../http/server.js'
 import { jobPath } from '../../wire/paths.js'
 import type { SentSignal, SignalOptions } from '../../wire/step-types.js'
 import type { StoredJournal } from './types.js'
@@ -48,7 +49,5 @@ export async function sendSignal(
 
 /** Rethrows an error, and says what a missing route means. */
 export function explain(error: unknown): never {
-  if (!(hasCode(error, 'not_found') || hasCode(error, 'method_not_allowed'))) throw error
-  const message = 'this Millpond server does not support steps and signals; upgrade it'
-  throw new MillpondError(error.code, message, { ...error, cause: error })
+  rethrowUnsupported(error, 'steps and signals')
 }

@@ -193,14 +193,28 @@ export class RunSteps {
       this.#deliver(step, { error }, { ...write, order: await sequence.arrive(call) })
     } else if (error instanceof SnoozeError) {
       this.#runner.decline(call, error)
-    } else if (tries > options.retries || error instanceof TerminalError || settings.mayRetry?.(error) === false) {
-      await this.#storeTry(call, { ...write, final: true, order: await sequence.arrive(call) })
-      this.#deliver(step, { error })
+    } else if (options.retries === 0 || error instanceof TerminalError || settings.mayRetry?.(error) === false) {
+      return this.#failFinally(step, error, write)
     } else {
       const retryDelayMs = error instanceof RetryAfterError ? error.delayMs : options.retryDelayMs
+      if (tries - (call.stored?.triesRefunded ?? 0) > options.retries)
+        return this.#failFinally(step, error, { ...write, exhausted: true, retryDelayMs })
       await this.#storeTry(call, { ...write, replay: undefined, retry: true, retryDelayMs })
       return 'retrying'
     }
+    return 'ended'
+  }
+
+  async #failFinally(step: Step, error: unknown, write: Write): Promise<'ended' | 'retrying'> {
+    const { call } = step
+    const { sequence } = this.#runner
+    await this.#storeTry(call, { ...write, final: true, order: await sequence.arrive(call) })
+    if (write.exhausted && !call.stored?.final) {
+      // The server has refunded the try, so later outcomes must not wait for this one.
+      sequence.remove(call)
+      return 'retrying'
+    }
+    this.#deliver(step, { error })
     return 'ended'
   }
 

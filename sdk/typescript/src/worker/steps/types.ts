@@ -50,6 +50,8 @@ export interface Write extends Partial<
   durationMs?: number
   resultJson?: string
   error?: object
+  /** With `final`: only its retries have run out, so an open circuit breaker can store it as a retry instead. */
+  exhausted?: boolean
   retry?: boolean
   retryDelayMs?: number
   cancel?: boolean
@@ -98,6 +100,8 @@ export interface Journal {
   throwIfEnded(): void
   /** Returns the step as it is stored, or nothing if the server is too old for such a write. */
   store(write: Write): Promise<StoredStep | undefined>
+  /** Returns when the job last failed under its current `retryCount`, which a circuit breaker's refund leaves as it is. */
+  readRefundTime?(): Promise<number | undefined>
   /** Runs a step in its span. */
   trace<T>(key: StepKey, run: () => Promise<T>): Promise<T>
   /** Decides the attempt: it ends with `release`, or else as if the handler had thrown `reason`. */

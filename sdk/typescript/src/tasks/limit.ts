@@ -1,0 +1,72 @@
+/** A rate limit that several queues share. */
+
+import { checkBoolean, checkInteger, hasCode, refuseUnknown } from '../base/errors.js'
+import { call } from '../http/api.js'
+import type { Connection } from '../http/connection.js'
+import type { Method } from '../http/exchange.js'
+import { rethrowUnsupported } from '../http/server.js'
+import { checkFilters } from '../wire/filters.js'
+import { COST_MAX } from '../wire/request-limits.js'
+import type * as T from '../wire/types.js'
+import { checkDeclaredName } from './sending.js'
+
+const WINDOW_MAX_MS = 31 * 86_400_000
+
+/** A named limit, from `Millpond.limit`. It is created on first use. */
+export class Limit {
+  readonly name: string
+  readonly options: Readonly<Required<T.LimitOptions>>
+  readonly #connection: Connection
+  readonly #create: () => Promise<unknown>
+
+  /** @internal */
+  constructor(connection: Connection, name: string, options: T.LimitOptions, create: () => Promise<unknown>) {
+    checkDeclaredName(name)
+    refuseUnknown(options, ['max', 'perMs', 'perGroup', 'countResumes'])
+    const { max, perMs, perGroup = false, countResumes = true } = options
+    checkInteger('max', max, 1, COST_MAX)
+    checkInteger('perMs', perMs, 1000, WINDOW_MAX_MS)
+    checkBoolean('perGroup', perGroup)
+    checkBoolean('countResumes', countResumes)
+    this.name = name
+    this.options = { max, perMs, perGroup, countResumes }
+    this.#connection = connection
+    this.#create = create
+  }
+
+  /** Creates or updates the limit as an operator would. Only job queues need it, since a task declares its limit. */
+  ensure(): Promise<T.LimitInfo> {
+    return this.#request('PUT', '', this.options)
+  }
+
+  /** Returns the limit's current options, use and holds. */
+  get(): Promise<T.LimitInfo> {
+    return this.#request('GET', '')
+  }
+
+  /** Stops delivery in all of its queues, or for one group, until a time. It never shortens an earlier hold. */
+  async hold(options: T.HoldOptions & Pick<T.HoldScope, 'groupId'>): Promise<T.LimitInfo> {
+    refuseUnknown(options, ['delayMs', 'until', 'groupId'])
+    checkFilters(options, ['groupId'])
+    return this.#request('POST', ':hold', options)
+  }
+
+  /** Ends the hold of the limit, or that of one group. */
+  async clearHold(scope: Pick<T.HoldScope, 'groupId'> = {}): Promise<T.LimitInfo> {
+    refuseUnknown(scope, ['groupId'])
+    checkFilters(scope, ['groupId'])
+    return this.#request('POST', ':hold', { ...scope, clear: true })
+  }
+
+  async #request(method: Method, verb: string, body?: object): Promise<T.LimitInfo> {
+    const send = () =>
+      call<T.LimitInfo>(this.#connection, method, `/limits/${this.name}${verb}`, { body, idempotent: true })
+    try {
+      return await send()
+    } catch (error) {
+      if (!hasCode(error, 'limit_not_found')) rethrowUnsupported(error, 'named limits')
+    }
+    await this.#create()
+    return send()
+  }
+}

@@ -1,0 +1,44 @@
+/** The holds that snoozed jobs ask for. One that cannot apply is reported, and its job still snoozes. */
+
+import { hasCode, MillpondError } from '../base/errors.js'
+import { call } from '../http/api.js'
+import { unsupported } from '../http/server.js'
+import { jobQueuePath } from '../wire/paths.js'
+import type { Hold } from './delays.js'
+import type { Owner } from './owner.js'
+import type { LeasedJob, Settlement } from './settlement.js'
+
+interface Snooze {
+  job: LeasedJob
+  hold: Hold
+  delayMs: number
+}
+
+/** Stores the longest hold of each scope. It never rejects. */
+export function storeHolds(owner: Owner, leases: { job: LeasedJob }[], settlements: Settlement[]): Promise<unknown> {
+  const longest = new Map<string, Snooze>()
+  for (const [index, { job }] of leases.entries()) {
+    const { hold, delayMs = 0 } = settlements[index] as Settlement
+    if (!hold) continue
+    const scope = hold === 'group' ? `group ${job.group?.id ?? ''}` : hold
+    if (delayMs > (longest.get(scope)?.delayMs ?? 0)) longest.set(scope, { job, hold, delayMs })
+  }
+  return Promise.all(Array.from(longest.values(), (snooze) => storeHold(owner, snooze)))
+}
+
+async function storeHold({ session, queue, report }: Owner, { job, hold, delayMs }: Snooze): Promise<void> {
+  const warn = (problem: string) => {
+    const message = `job ${job.id} snoozes without its hold of the ${hold}: ${problem}`
+    report(new MillpondError('invalid_field', message, { field: 'hold', value: hold }))
+  }
+  if (hold === 'group' && !job.group) return warn('it was sent without a group')
+  const scope = { queue: {}, group: { groupId: job.group?.id }, limit: { limit: true } }[hold]
+  const request = { body: { ...scope, delayMs }, idempotent: true, untraced: true }
+  try {
+    await call(session.connection, 'POST', `${jobQueuePath(queue)}:hold`, request)
+  } catch (error) {
+    if (hasCode(error, 'unknown_field')) warn(unsupported(`hold: '${hold}'`))
+    else if (hasCode(error, 'invalid_field')) warn(error.message)
+    else report(error)
+  }
+}
