@@ -210,9 +210,8 @@ impl Viewer {
             return Ok(());
         }
         self.add_state();
-        if let Some(position) =
-            lines.position_of(&self.job).filter(|new| new.digest() != self.cursor.position)
-        {
+        let position = transaction.position_in(lines, &self.job)?;
+        if let Some(position) = position.filter(|new| new.digest() != self.cursor.position) {
             self.cursor.position = position.digest();
             self.add(JobEvent::Position(position));
         }

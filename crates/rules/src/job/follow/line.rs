@@ -10,7 +10,7 @@ use crate::apply::Step;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::limits::{AHEAD_MAX, LANE_JOBS_COUNTED_MAX, POSITION_INTERVAL, START_RATE_WINDOW};
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{IndexKey, JobIndex, JobKey, JobQueueRow};
+use crate::job::{BreakerState, IndexKey, JobIndex, JobKey, JobQueueRow, JobWhy};
 use crate::time::Timestamp;
 
 /// The precision with which a viewer's estimated start is kept up to date.
@@ -79,7 +79,7 @@ impl Lines {
         self.0.extend(newer.0);
     }
 
-    pub(super) fn position_of(&self, job: &Job) -> Option<Position> {
+    fn position_of(&self, job: &Job) -> Option<Position> {
         let line = self.0.get(&job.queue.queue).filter(|_| job.is_due())?;
         let counted = line.ahead.get(&job.delivery.entered).copied();
         Some(Position {
@@ -95,6 +95,22 @@ impl Lines {
 type Rank = (IndexKey, usize, IndexKey);
 
 impl Transaction<'_> {
+    /// Returns the place of a job, if it waits in one of these lines.
+    pub(super) fn position_in(&mut self, lines: &Lines, job: &Job) -> Step<Option<Position>> {
+        let Some(mut position) = lines.position_of(job) else { return Ok(None) };
+        if position.start_at.is_some() && self.is_held_back(job)? {
+            position.start_at = None;
+        }
+        Ok(Some(position))
+    }
+
+    /// Returns whether a job waits for something other than its turn, so that its queue's pace predicts nothing.
+    fn is_held_back(&mut self, job: &Job) -> Step<bool> {
+        let why = self.job_gate_why(&job.queue, job);
+        let is_open = self.breaker_holding(job)?.is_some_and(|breaker| breaker.state == BreakerState::Open);
+        Ok(matches!(why?, Some(JobWhy::CostTooHigh { .. } | JobWhy::GroupHeld(..))) || is_open)
+    }
+
     /// Returns the lines in which these jobs wait.
     pub(super) fn lines_of<'j>(&mut self, jobs: impl Iterator<Item = &'j Job>) -> Step<Lines> {
         let mut by_queue = BTreeMap::new();

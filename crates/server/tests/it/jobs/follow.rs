@@ -252,3 +252,24 @@ async fn the_place_is_bounded_and_has_a_start_time_while_the_queue_moves() {
     jobs.pass(1).await;
     assert_eq!(pick(&position(&jobs, &id).await, "ahead start_time"), json!([900, null]));
 }
+
+#[tokio::test]
+async fn a_job_has_no_start_time_while_its_group_is_held_or_its_breaker_is_open() {
+    let jobs = Jobs::with(json!({ "circuit_breaker": { "failures": 2 } })).await;
+    jobs.call("send", json!({ "jobs": [{}, {}] })).await.ok();
+    let ids = [jobs.send(json!({ "group": { "id": "a" } })).await, jobs.send(json!({})).await];
+    let has_start_times = async || {
+        let positions = [position(&jobs, &ids[0]).await, position(&jobs, &ids[1]).await];
+        positions.map(|position| position["start_time"].is_string())
+    };
+    assert_eq!(has_start_times().await, [false, false]);
+    let started = [jobs.next_job().await, jobs.next_job().await];
+    jobs.pass(1).await;
+    assert_eq!(has_start_times().await, [true, true]);
+    jobs.call("hold", json!({ "group_id": "a", "delay": "1h" })).await.ok();
+    assert_eq!(has_start_times().await, [false, true]);
+    for job in &started {
+        jobs.end_run("fail", job, json!({ "output": { "message": "connection refused" } })).await;
+    }
+    assert_eq!(has_start_times().await, [false, false]);
+}
