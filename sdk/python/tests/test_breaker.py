@@ -106,6 +106,35 @@ def test_step_retries_without_a_delay_are_refunded_too(local, drain, step_delay)
     assert [step.tries_refunded for step in second.steps()] == [1]
 
 
+def test_the_stored_error_of_a_refunded_attempt_does_not_fail_the_next_one(local, millpond_server, drain):
+    def call(name):
+        if is_down:
+            raise ConnectionError("refused")
+        return name
+
+    @local.queue_task(circuit_breaker={"failures": 2}, retry_limit=1, retry_delay=HOUR)
+    async def ask():
+        job = current_job()
+        results = await asyncio.gather(*(job.astep(name, call, name) for name in "abc"), return_exceptions=True)
+        await job.astep("log", lambda: None)
+        for result in results:
+            if isinstance(result, Exception):
+                raise result
+        return results
+
+    queue = local.job_queue("ask")
+    last = ask.enqueue()
+    queue.fail(queue.fetch(), delay=0)
+    ask.using(retry_limit=0, priority=1).enqueue()
+    is_down = True
+    drain()
+    assert (last.get().state, len(queue.get().breakers)) == ("retry", 1)
+    is_down = False
+    millpond_server.run_deferred()
+    drain()
+    assert (last.get().state, last.get().output) == ("completed", ["a", "b", "c"])
+
+
 def test_the_connection_errors_of_each_client_open_it_whatever_the_url(local, drain):
     clients = {
         "urllib": request,

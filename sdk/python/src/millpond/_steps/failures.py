@@ -5,6 +5,7 @@ import dis
 import traceback
 from collections.abc import Iterator
 from contextlib import suppress
+from datetime import datetime
 from types import FrameType
 from typing import Any, NamedTuple
 
@@ -129,10 +130,10 @@ class Failures:
         ends_job = (is_terminal or is_final) and not isinstance(chosen_outcome(error), SnoozeError)
         repeated = [call for call in calls if self._is_repeated(call, is_terminal, ends_job)]
         unknown = [call for call in repeated if is_unknown(call.error)]
-        is_old = [call in unknown or _is_from_earlier_attempt(call, context.retry_count) for call in repeated]
         # `retry_on` may list the class that is missing.
         may_run_again = not is_terminal or (bool(unknown) and not context._rules.forbids_retry(error))
-        runs_again = bool(repeated) and all(is_old) and may_run_again
+        known = [call for call in repeated if call not in unknown]
+        runs_again = bool(repeated) and may_run_again and (yield from self._are_old(known))
         if not isinstance(error, SnoozeError):
             self._warn(calls, repeated, unknown if runs_again else [], has_run_steps)
         elif not calls and not has_run_steps:
@@ -149,6 +150,17 @@ class Failures:
         self._returned.clear()
         self._held.clear()
         return errors
+
+    def _are_old(self, calls: list[Call]) -> Operation[bool]:
+        """Returns whether each failure was replayed from an attempt that has already failed."""
+        recent = [call for call in calls if not _is_from_earlier_attempt(call, self._gate.context.retry_count)]
+        if not recent:
+            return True
+        if not all(call.is_replayed and "attempt" in replay_of(call.entry) for call in recent):
+            return False
+        refund_time = yield from self._store.refund_time()
+        ends = (datetime.fromisoformat(call.entry["end_time"]) for call in recent)
+        return refund_time is not None and max(ends) <= refund_time
 
     def _is_repeated(self, call: Call, is_terminal: bool, ends_job: bool) -> bool:
         """Returns whether the next run repeats a call whose error was passed on."""

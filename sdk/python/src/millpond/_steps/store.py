@@ -59,6 +59,7 @@ class ServerSteps:
         self._fence = {name: job.get(name) for name in ("id", "lease_generation")}
         self._queue_path = f"/jobQueues/{job['queue']}"
         self._path = f"{self._queue_path}/jobs/{job['id']}"
+        self._attempt_number = job["retry_count"] + 1
         self._requests = AttemptRequests(server, job, is_cancelled)
 
     def load(self) -> Operation[Wire]:
@@ -103,6 +104,16 @@ class ServerSteps:
         path = f"{self._path}/steps/{number}/children"
         page: Wire = yield from self._requests.persist(lambda: self._server.request("GET", path, query=query))
         return page | {"children": [self._coder.decode_fields(child, "output") for child in page["children"]]}
+
+    def refund_time(self) -> Operation[datetime | None]:
+        """Returns when the job last failed under its current `retry_count`, which a circuit breaker's refund keeps."""
+        try:
+            job = yield from self._requests.persist(lambda: self._server.request("GET", self._path, retry=False))
+        except MillpondError:
+            return None
+        own = (self._attempt_number, "failed")
+        ends = [each["end_time"] for each in job.get("attempts", []) if (each["number"], each["outcome"]) == own]
+        return max(map(datetime.fromisoformat, ends), default=None)
 
     def wake(self, linger: float, *, is_settled: bool) -> Operation[None]:
         """Stores how long later runs wait for their branches, and makes the job ready if it is suspended."""
@@ -208,6 +219,10 @@ class InlineSteps:
             yield from self._read_signals()
         with _inline_lock:
             return [deepcopy(self._write(deepcopy(item))) for item in items]
+
+    def refund_time(self) -> Operation[datetime | None]:
+        yield from ()
+        return None
 
     def wake(self, linger: float, *, is_settled: bool) -> Operation[None]:
         if is_settled:
