@@ -278,7 +278,7 @@ test('two completions of one job get separate results', async (t) => {
   }))
   const id = newJobId()
   const results = ['0', '1'].map((lease_generation) => batcher.settle('complete', 'q', { id, lease_generation }))
-  assert.deepEqual(await Promise.all(results), [false, true])
+  assert.deepEqual(await Promise.all(results), ['stale', 'stored'])
 })
 
 test('plain sends fill requests, and a retry repeats the key of its request', async (t) => {
