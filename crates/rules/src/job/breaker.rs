@@ -62,7 +62,7 @@ pub enum BreakerState {
     Open,
     /// A probe has succeeded, and a growing number of jobs may be active.
     Recovering,
-    /// It has reached `max_open`. Jobs run and use their retries, until one succeeds.
+    /// It has reached `max_open`. Jobs run and use their retries, until one succeeds or none has failed for an hour.
     Expired,
 }
 

@@ -4,9 +4,14 @@ use super::Failure;
 use super::row::PROBE_INTERVAL_MIN;
 use crate::evidence::error_summary;
 use crate::job::due::HEARTBEAT_MISSED;
+use crate::job::stream::digest;
 use crate::job::transaction::{Job, Tally, Transaction};
-use crate::job::{JobState, Span};
+use crate::job::{JobState, Span, StepRow};
 use crate::planted;
+
+fn digest_of(step: &StepRow) -> u32 {
+    digest(step.occurrence.into(), &step.name) as u32
+}
 
 impl Job {
     pub(super) fn breaker_group(&self) -> Option<&str> {
@@ -45,12 +50,39 @@ impl Transaction<'_> {
     /// Counts a completion, or the success of a step that had failed.
     pub(in crate::job) fn count_success(&mut self, job: &Job) {
         let (group, now) = (job.breaker_group(), self.now);
-        if job.state() == JobState::Active && self.breakers(&job.queue).awaits_success(group) {
+        if job.state() == JobState::Active
+            && self.breakers(&job.queue).awaits_success(group)
+            && !self.is_failure_handler(job)
+        {
             self.edit_breakers(&job.queue).count_success(group, job.delivery.leased_at, now);
         }
     }
 
+    /// Counts a step's success at its first try, if that step has been failing in other jobs.
+    pub(in crate::job) fn count_step_success(&mut self, job: &Job, step: &StepRow) {
+        let awaited = self.breakers(&job.queue).awaited_step(job.breaker_group(), self.now);
+        if awaited.is_some_and(|awaited| awaited == digest_of(step)) {
+            self.count_success(job);
+        }
+    }
+
+    /// Remembers the step whose failure is about to be counted.
+    pub(in crate::job) fn note_failed_step(&mut self, job: &Job, step: &StepRow) {
+        if job.queue.circuit_breaker.is_some() && !self.is_failure_handler(job) {
+            self.edit_breakers(&job.queue).failed_step = Some(digest_of(step));
+        }
+    }
+
+    /// Returns whether it handles the failure of a job of its own queue, and so does not do that queue's work.
+    fn is_failure_handler(&self, job: &Job) -> bool {
+        let source = job.row.source.as_ref().filter(|_| job.is_handling_failure());
+        source.is_some_and(|source| self.core.number_of(&source.queue) == Some(job.queue.queue))
+    }
+
     fn count_failure(&mut self, job: &mut Job, output: Option<&str>) {
+        if self.is_failure_handler(job) {
+            return;
+        }
         let (output, now) = (output.unwrap_or_default(), self.now);
         let failure = Failure::of(job, output);
         let Some(settings) = job.queue.circuit_breaker else {

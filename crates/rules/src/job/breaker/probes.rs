@@ -1,5 +1,6 @@
 //! Decides which jobs a breaker lets start, and explains why the others wait.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Bound::Included;
 use std::sync::Arc;
@@ -106,12 +107,15 @@ impl Transaction<'_> {
             transaction.each(followers, |transaction, follower| transaction.load(&queue, follower))
         })?;
         jobs.extend(followers.into_iter().flatten().flatten());
+        // Jobs that always fail tend to be sent together, so every other probe skips them from the far end.
+        let prefers_newest = breaker.probes % 2 == 1;
         jobs.sort_by_cached_key(|job| {
             let is_tried = job.row.failed_round.is_some() || job.delivery.leased_at > breaker.opened_at;
             (
                 job.runs_once(),
                 is_tried.then_some(job.delivery.leased_at),
                 queue.breakers.streak_of(job.breaker_group()),
+                (prefers_newest && !is_tried).then_some(Reverse(job.delivery.entered)),
             )
         });
         Ok(jobs)

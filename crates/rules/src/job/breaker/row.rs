@@ -18,6 +18,8 @@ const PROBE_INTERVAL_MAX: Span = Span::seconds(30);
 const RECOVERY_STEP: Span = Span::seconds(2);
 /// The allowance of active jobs at which a recovering breaker closes.
 const RECOVERED: u64 = 256;
+/// The time without a failure after which an expired breaker closes, so that it can open for the next outage.
+const EXPIRED_QUIET: Span = Span::seconds(3600);
 /// The most groups of a queue that have a breaker, and the most that have a streak.
 const GROUPS_MAX: usize = 100;
 
@@ -38,7 +40,13 @@ pub(super) struct Breaker {
     since: Timestamp,
     pub(super) opened_at: Timestamp,
     expires_at: Timestamp,
-    /// The kind, the summary and the job of its latest failure.
+    /// The digest of the step whose failure opened it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    step: Option<u32>,
+    /// The number of probes since it last opened.
+    pub(super) probes: u64,
+    /// The time, the kind, the summary and the job of its latest failure.
+    failed_at: Timestamp,
     kind: u32,
     error: Box<str>,
     message: MessageId,
@@ -53,11 +61,15 @@ impl Breaker {
             Phase::Open { .. } if now < self.expires_at || planted!(BreakerNeverExpires) => {
                 Some(BreakerState::Open)
             }
-            Phase::Open { .. } => Some(BreakerState::Expired),
+            Phase::Open { .. } => (now < self.quiet_at()).then_some(BreakerState::Expired),
             Phase::Recovering { successes } => {
                 (self.allowance(successes, now) < RECOVERED).then_some(BreakerState::Recovering)
             }
         }
+    }
+
+    fn quiet_at(&self) -> Timestamp {
+        self.expires_at.max(self.failed_at).plus(EXPIRED_QUIET.duration())
     }
 
     pub(super) fn is_open(&self, now: Timestamp) -> bool {
@@ -97,7 +109,7 @@ impl Breaker {
     fn next_change(&self, now: Timestamp) -> Option<Timestamp> {
         match self.phase {
             Phase::Open { probe_at, .. } => {
-                [probe_at, self.expires_at].into_iter().filter(|at| *at > now).min()
+                [probe_at, self.expires_at, self.quiet_at()].into_iter().filter(|at| *at > now).min()
             }
             Phase::Recovering { .. } => {
                 let step_end = Span((self.recovery_steps(now) + 1) * RECOVERY_STEP.0);
@@ -135,6 +147,9 @@ pub struct Breakers {
     /// Whether a job has failed in this round.
     #[serde(skip_serializing_if = "is_default")]
     has_failed: bool,
+    /// The digest of the step that failed last in this round.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) failed_step: Option<u32>,
 }
 
 impl Breakers {
@@ -175,7 +190,13 @@ impl Breakers {
     }
 
     pub(super) fn remove_lapsed(&mut self, now: Timestamp) {
-        self.tripped.retain(|breaker| breaker.state(now).is_some());
+        for breaker in self.tripped.extract_if(.., |breaker| breaker.state(now).is_none()) {
+            // As after a success, the jobs that have failed so far cannot open it again.
+            if !breaker.is_recovering() {
+                self.round += 1;
+                self.streaks.retain(|streak| !breaker.covers(streak.scope.as_deref()));
+            }
+        }
     }
 
     /// Closes a group's breaker, or all of them.
@@ -208,8 +229,14 @@ impl Breakers {
             if let Phase::Open { probe_at, interval } = &mut breaker.phase {
                 *interval = Span(interval.0 * 2).min(PROBE_INTERVAL_MAX);
                 *probe_at = now.plus(interval.duration());
+                breaker.probes += 1;
             }
         }
+    }
+
+    /// Returns the digest of the step whose success in any job counts, because that job may not end for days.
+    pub(super) fn awaited_step(&self, group: Option<&str>, now: Timestamp) -> Option<u32> {
+        self.open_for(group, now).map_or(self.failed_step, |breaker| breaker.step)
     }
 
     /// Returns whether a success can change anything.
@@ -224,6 +251,7 @@ impl Breakers {
             return;
         }
         self.round += u64::from(std::mem::take(&mut self.has_failed));
+        self.failed_step = None;
         self.streaks.retain(|streak| streak.scope.is_some() && streak.scope.as_deref() != group);
         self.tripped
             .retain(|breaker| !breaker.covers(group) || breaker.state(now) != Some(BreakerState::Expired));
@@ -263,6 +291,7 @@ impl Breakers {
         for breaker in
             self.tripped.iter_mut().filter(|breaker| breaker.covers(group) && !breaker.is_recovering())
         {
+            breaker.failed_at = now;
             breaker.kind = failure.kind;
             breaker.error = error.into();
             breaker.message = failure.message;
@@ -311,6 +340,9 @@ impl Breakers {
             since: now,
             opened_at,
             expires_at: opened_at.plus(settings.max_open.duration()),
+            step: self.failed_step,
+            probes: 0,
+            failed_at: now,
             kind: failure.kind,
             error: Box::default(),
             message: failure.message,

@@ -86,6 +86,7 @@ impl Transaction<'_> {
         if is_only_shown || !job.can_suspend() {
             return;
         }
+        self.note_failed_step(job, run);
         let Some(least) = self.count_failed_try(job, new.result.as_deref()) else { return };
         let delay = self.delay_of_try(job, run, delay).max(least.duration());
         run.tries_refunded = run.tries_refunded.saturating_add(1);
@@ -142,6 +143,9 @@ impl Transaction<'_> {
                 let limit = "the number of a wait or a call that has ended, or a run that has failed";
                 return Err(Rejection::out_of_range(field, number, limit).into());
             };
+            if action == JobAction::Fail && old.row.is_failure() {
+                transaction.note_failed_step(job, &old.row);
+            }
             let mut step = old.clone();
             let row = step.edit();
             row.superseded = !row.is_pending() && (!row.is_final || planted!(FinalFailureSuperseded));

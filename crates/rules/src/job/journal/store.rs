@@ -215,6 +215,9 @@ impl Transaction<'_> {
             };
         }
         let signal = signal.map(|signal| self.with_result(&place, signal)).transpose()?;
+        if new.kind == StepKind::Run && new.action == StepAction::Store {
+            self.count_step_success(job, &row);
+        }
         self.extend_index(&mut next)?;
         let appended = self.append(&mut next, row, new.result.clone(), long_replay);
         let mut step = StepView { result: None, long_replay: None, ..appended };

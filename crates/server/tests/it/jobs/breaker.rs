@@ -149,6 +149,15 @@ async fn jobs_that_always_fail_end_as_failed_and_barely_delay_the_others() {
 }
 
 #[tokio::test]
+async fn a_burst_of_jobs_that_always_fail_does_not_take_every_probe() {
+    let jobs = opened(json!({}), 50).await;
+    for expected in [2, 49, 3, 48] {
+        let job = probe(&jobs).await;
+        assert_eq!((&job["data"], fail(&jobs, &job).await), (&json!(expected), true));
+    }
+}
+
+#[tokio::test]
 async fn one_tenant_is_held_alone_and_several_hold_the_queue() {
     for fair in [false, true] {
         let jobs = guarded(json!({ "fair": fair, "retry_delay": "1h" })).await;
@@ -240,6 +249,58 @@ async fn the_tries_of_steps_open_it_and_are_refunded() {
     jobs.pass(14).await;
     let stored = jobs.store_step(&job, last_try("later", 1)).await;
     assert_eq!(pick(&stored["step"], "state tries_refunded final"), json!(["failed", null, true]));
+}
+
+#[tokio::test]
+async fn a_probe_that_passes_the_failing_step_ends_the_outage_before_it_completes() {
+    for has_own_retries in [false, true] {
+        let jobs = guarded(json!({ "retry_delay": "1h" })).await;
+        send(&jobs, 0..4, json!({})).await;
+        for (job, name) in lease(&jobs, 3).await.into_iter().zip(["call", "call", "other"]) {
+            let step = json!({ "name": name, "error": refused(), "retry": has_own_retries });
+            jobs.store_step(&job, step).await;
+            if has_own_retries {
+                jobs.end_run("release", &job, json!({ "wait_for": [0] })).await;
+            } else {
+                jobs.end_run("fail", &job, json!({ "output": refused(), "failed_step": 0 })).await;
+            }
+        }
+        let job = probe(&jobs).await;
+        for (name, occurrence, state) in
+            [("other", 1, "open"), ("call", 2, "open"), ("call", 1, "recovering")]
+        {
+            jobs.store_step(&job, json!({ "name": name, "occurrence": occurrence, "result": 1 })).await;
+            assert_eq!(states(&jobs).await, json!([[null, state]]), "{has_own_retries} {name}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_handler_of_a_failure_in_the_same_queue_is_no_success() {
+    let jobs = opened(json!({}), 2).await;
+    let job = json!({ "data": { "task": "t" }, "on_failure": "q", "on_failure_task": "t.failed" });
+    assert!(jobs.settle("cancel", &jobs.send(job).await).await);
+    let handler = probe(&jobs).await;
+    assert_eq!(handler["data"]["task"], "t.failed");
+    complete(&jobs, &handler).await;
+    assert!(fail(&jobs, &probe(&jobs).await).await);
+}
+
+#[tokio::test]
+async fn an_expired_breaker_closes_after_a_quiet_hour_and_opens_only_for_new_jobs() {
+    for group in [Value::Null, json!({ "id": "tenant" })] {
+        let jobs = guarded(json!({ "retry_limit": 9 })).await;
+        send(&jobs, 0..2, json!({ "group": group })).await;
+        assert_eq!(fail_next(&jobs, 2).await, [false, true]);
+        jobs.pass(4_000).await;
+        assert_eq!(fail_next(&jobs, 2).await, [false, false]);
+        jobs.pass(3_599).await;
+        assert_eq!(states(&jobs).await, json!([[group["id"], "expired"]]));
+        jobs.pass(1).await;
+        assert_eq!(states(&jobs).await, json!([]));
+        send(&jobs, 2..4, json!({ "group": group })).await;
+        assert_eq!(fail_next(&jobs, 4).await, [false, false, false, true]);
+    }
 }
 
 #[tokio::test]
