@@ -5,11 +5,14 @@ that follow its `print` calls. `test_streams.py` serves the one that starts with
 """
 
 import re
+import runpy
 import subprocess
 import sys
 from pathlib import Path
 
-from support import WAIT, blocks, eventually
+from support import WAIT, SecuredServer, blocks, eventually
+
+from millpond import Millpond
 
 # The first page defines `app`.
 PAGES = [
@@ -58,3 +61,27 @@ def test_the_job_recipes(server, app, worker, monkeypatch):
     assert [job.data for job in app.job_queue("orders").fetch(2)] == ["charge"]
     emails = app.job_queue("emails").get().raw["spec"]
     assert (emails["rate_limit"]["max"], emails["group_rate_limit"]["max"]) == (5, 100)
+
+
+def test_the_recipe_that_erases_a_tenant():
+    [source] = blocks("docs/guides/erase-a-tenant.md")
+    Path("erase.py").write_text(source)
+    recipe = runpy.run_path("erase.py")
+    server = SecuredServer("--data-dir", "data")
+    try:
+        with Millpond(url=server.url, api_key=server.create_key(scopes=["admin"])) as app:
+            queues = [app.job_queue("mail"), app.job_queue("reports")]
+            for queue in queues:
+                for key, options in {"": {"group": "acme"}, "other": {"group": "globex"}, "shared": {}}.items():
+                    queue.schedule("0 0 29 2 *", queue.prepare(key, **options), key=key)
+                    queue.send(key, **options)
+            # More than one request can delete.
+            app.enqueue_all(queues[0].prepare(group="acme") for _ in range(1000))
+
+            with Millpond(url=server.url, api_key=server.create_key(scopes=["events:read", "events:write"])) as eraser:
+                recipe["erase_tenant"](eraser, "acme")
+            for queue in queues:
+                assert [job.data for job in queue.find_jobs()] == ["other", "shared"]
+                assert [schedule["key"] for schedule in app.schedules(queue.name)] == ["other", "shared"]
+    finally:
+        server.kill()

@@ -113,7 +113,8 @@ def test_tasks_run_on_a_sender_key_a_send_only_role_and_a_worker_key(secured, da
     assert "payroll" in failure(stray)["message"]
     assert stray.get().retry_count == 0
     with Millpond(api_key=secured.create_key(role="sender", no_payloads=True)) as blind:
-        pytest.raises(MillpondError, blind.job_queue("default").job(job.id).result, WAIT).match("hides payloads")
+        hidden = pytest.raises(MillpondError, blind.job_queue("default").job(job.id).result, WAIT)
+        hidden.match("completed with an output, but this access key hides payloads")
 
 
 def test_a_key_that_is_too_narrow_fails_only_what_it_does_not_allow(secured, web, worker, logged):
@@ -127,6 +128,8 @@ def test_a_key_that_is_too_narrow_fails_only_what_it_does_not_allow(secured, web
     with refused("sender"):
         job.retry()
     row = web.double.prepare(1)
+    with refused(r"^batch.members\(\) needs a key with --role worker, viewer or operator, but .* sender$"):
+        list(web.app.send_batch([row], final=row).members())
     with Millpond(api_key=secured.create_key(role="sender", queues=QUEUES)) as app, refused("payroll"):
         app.send_batch([row] * 1000 + [payroll.prepare()], final=row)
     assert "stays open" in logged()[-1]
@@ -141,5 +144,5 @@ def test_a_key_that_is_too_narrow_fails_only_what_it_does_not_allow(secured, web
     own, foreign = asyncio.run(follow_both())
     assert (own.state, foreign.code, foreign.status) == ("cancelled", "credential_scope", 403)
     assert process.wait(WAIT) != 0
-    assert "sender" in process.output()
+    assert "a worker needs a key with --role worker, but this key has the role sender" in process.output()
     assert "Traceback" not in process.output()

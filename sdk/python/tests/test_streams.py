@@ -8,14 +8,17 @@ import sys
 import threading
 from datetime import date
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
+import starlette.requests
 from support import WAIT, blocks, eventually, extend_tasks, finish, free_port, listens, started, unknown_field
 
 from millpond import Millpond, MillpondError, current_job
 from millpond._streams.buffer import ChunkBuffer
+from millpond._worker.reporter import Reporter
 from millpond.testing import TestJob
 
 TASKS = """
@@ -158,10 +161,29 @@ def test_lost_refused_and_excess_chunks_do_not_harm_a_job(app, proxy, load_tasks
 
 def test_a_full_buffer_counts_what_it_drops():
     buffer = ChunkBuffer()
-    assert sum(not buffer.add({"data": number, "after": number % 2}) for number in range(32_005)) == 5
+    for number in range(32_005):
+        buffer.add({"data": number, "after": number % 2})
+        assert buffer.has_overflowed == (number >= 32_000)
     *pages, gaps = buffer.take()
     assert ([len(page) for page in pages], bool(buffer)) == ([1000] * 32, False)
     assert gaps == [{"after": 0, "dropped": 3}, {"after": 1, "dropped": 2}]
+
+
+@pytest.mark.parametrize(("stream_full", "cause"), [(True, "the stream of job"), (False, "its buffer is full")])
+def test_a_burst_that_overfills_the_buffer_warns_of_the_limit_that_viewers_see(stream_full, cause, caplog):
+    async def post(path, body):
+        return {"stream_full": stream_full}
+
+    async def main():
+        link = SimpleNamespace(spawn=asyncio.ensure_future, persist=lambda request: request(), post=post)
+        reporter = Reporter(link, "q", {"id": "burst"})
+        for _ in range(300):
+            reporter.add("chunk", {"data": "x" * 60_000})
+        await reporter.flush()
+
+    asyncio.run(main())
+    [warning] = caplog.messages
+    assert cause in warning
 
 
 def test_an_emit_outside_steps_warns_once_if_a_step_is_in_flight(caplog):
@@ -336,6 +358,16 @@ def test_a_browser_gets_server_sent_events(site, app, proxy, spawn):
         assert "startAt" in next_event(response)
     responses = [get(result["id"]), get("not an id"), get("?"), get(id="00000000-0000-4000-8000-000000000001")]
     assert [response.status for response in responses] == [204, 400, 400, 404]
+    # The guide's route has FastAPI check the ID.
+    assert get(id="nope").status == (422 if site == "api" else 400)
+
+
+@pytest.mark.parametrize("id", ["nope", "../x", ""])
+def test_a_malformed_id_gets_status_400_from_fastapi(id, app):
+    request = starlette.requests.Request({"type": "http", "headers": []})
+    handle = app.task(name="shout")(lambda: None).job(id)
+    assert handle.events_response(request).status_code == 400
+    assert asyncio.run(handle.aevents_response(request)).status_code == 400
 
 
 @pytest.mark.parametrize("site", ["asgi", "wsgi"])

@@ -135,7 +135,8 @@ describe('narrow keys', { timeout: DEADLINE_MS }, () => {
     test(`the ${name} client never takes a hidden result for the real one`, async () => {
       const app = await connect({ role: 'sender', no_payloads: true }, Client)
       const job = await app.task('shop-double').enqueue(1)
-      await assert.rejects(job.result(), { code: 'output_unavailable', message: /hides payloads/ })
+      const message = `job ${job.id} completed with an output, but this access key hides payloads`
+      await assert.rejects(job.result(), { code: 'output_unavailable', message })
       assert.match((await collect(job.events())).at(-1).outputError, /hides payloads/)
     })
   }
@@ -164,6 +165,8 @@ describe('narrow keys', { timeout: DEADLINE_MS }, () => {
         return open
       })
       assert.equal(await batch.result(), 6)
+      const message = /^batch.members\(\) needs a key with --role worker, viewer or operator, but .* sender$/
+      await assert.rejects(collect(batch.members()), { ...REFUSED, message })
       const empty = await app.createBatch({ final: sum.prepare() })
       const other = await connect({ role: 'sender' })
       await send((options) => other.jobBatch(empty.id).seal(options))
@@ -238,8 +241,9 @@ describe('narrow keys', { timeout: DEADLINE_MS }, () => {
   test('a worker does not start on a key that is too narrow', async () => {
     const sender = await connect({ role: 'sender' })
     declareTasks(sender)
-    await assert.rejects(sender.work(), { ...REFUSED, message: /sender/ })
-    await assert.rejects(sender.jobQueue('shop-double').work(assert.fail), { ...REFUSED, message: /sender/ })
+    const message = 'a worker needs a key with --role worker, but this key has the role sender'
+    await assert.rejects(sender.work(), { ...REFUSED, message })
+    await assert.rejects(sender.jobQueue('shop-double').work(assert.fail), { ...REFUSED, message })
     const app = await connect({ role: 'worker' })
     app.task('payroll', assert.fail)
     await assert.rejects(app.work(), OUTSIDE)

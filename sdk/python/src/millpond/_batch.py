@@ -6,7 +6,7 @@ from typing import Any, Generic, TypeVar
 
 from ._client import Client
 from ._clock import now
-from ._errors import MillpondError
+from ._errors import MillpondError, name_role
 from ._handle import JobHandle
 from ._http.attempt import AttemptRequests
 from ._http.connection import TRY_TIMEOUT
@@ -115,7 +115,7 @@ class JobBatch(Generic[R_co]):
     def _members(self: "JobBatch[Any]", *, states: Sequence[JobStateFilter] | None = None) -> Listing[Job]:
         """Iterates over the members, oldest first, with their JSON outputs."""
         search = given(batch_id=self.id, states=states)
-        return Listing(self._client, "/jobs:find", "jobs", self._client.coder.lenient.read_job, search)
+        return _Members(self._client, "/jobs:find", "jobs", self._client.coder.lenient.read_job, search)
 
     def _retry(self: "JobBatch[Any]") -> Operation[int]:
         """Gives the failed members one more attempt, and returns their number."""
@@ -198,6 +198,15 @@ def start_batch(
     if seal and client.is_inline:
         yield from batch._seal()
     return batch
+
+
+class _Members(Listing[Job]):
+    def next_page(self) -> Operation[list[Job]]:
+        try:
+            return (yield from super().next_page())
+        except MillpondError as error:
+            name_role(error, "batch.members()", "worker, viewer or operator")
+            raise
 
 
 def _cancel_partial(client: Client, id: str, deadline: float | None) -> Operation[None]:

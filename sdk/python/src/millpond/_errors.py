@@ -210,7 +210,16 @@ def hold_of(snooze: SnoozeError) -> Hold | None:
 
 
 def output_unavailable(id: str, why: str) -> MillpondError:
-    return MillpondError("output_unavailable", f"job {id} completed without its output: {why}", value=id)
+    # The server shows this reason to a key with `no_payloads`, in place of a stored output.
+    ending = "with an output, but" if why == "this access key hides payloads" else "without its output:"
+    return MillpondError("output_unavailable", f"job {id} completed {ending} {why}", value=id)
+
+
+def name_role(error: MillpondError, subject: str, roles: str) -> None:
+    """Rewords the server's refusal of a key's role, which names a request that the application did not write."""
+    refusal = re.search(r"the role (\w+) does not permit", error.message)
+    if error.code == "credential_scope" and refusal and refusal[1] not in roles:
+        error.message = f"{subject} needs a key with --role {roles}, but this key has the role {refusal[1]}"
 
 
 def seconds(field: str, value: object) -> float:

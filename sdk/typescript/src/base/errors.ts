@@ -124,6 +124,18 @@ export function refuseUnknown(options: object, known: readonly string[]): void {
   throw new MillpondError('unknown_field', `${field} is not an option; ${hint}`, { field })
 }
 
+/**
+ * @internal Rewords the server's refusal of a key's role, which names a request that the application did not write.
+ * `roles` includes `worker`. Other errors are returned unchanged.
+ */
+export function namingRole(error: unknown, subject = 'a worker', roles = 'worker'): unknown {
+  if (!hasCode(error, 'credential_scope')) return error
+  const role = /the role (\w+) does not permit/.exec(error.message)?.[1]
+  if (role === undefined || role === 'worker') return error
+  const message = `${subject} needs a key with --role ${roles}, but this key has the role ${role}`
+  return new MillpondError(error.code, message, { status: error.status, cause: error })
+}
+
 /** Returns whether `error` is a {@link MillpondError} with this code. */
 export function hasCode(error: unknown, code: string): error is MillpondError {
   return error instanceof MillpondError && error.code === code

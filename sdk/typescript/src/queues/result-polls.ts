@@ -19,6 +19,8 @@ const POLL_SPACING_MS = 1
 /** The time of this line in a job's log starts the wait, for the workers of every SDK and across their restarts. */
 export const REFUSED_INPUT_LINE =
   'a worker refused this input, so the job waits up to 10 minutes for one that accepts it'
+/** The `output_error` that the server shows to a key with `no_payloads`, in place of a stored output. */
+const OUTPUT_HIDDEN = 'this access key hides payloads'
 
 const pollers = new WeakMap<Connection, { longPolls: number; nextPollAt: number }>()
 
@@ -93,7 +95,10 @@ function outputOf({ id, output, output_error: outputError }: Job): unknown {
 
 /** Returns the error for a completed job that has an `output_error`. `subject` names the job in the message. */
 export function outputNotStored(id: string, outputError: string, subject = `job ${id}`): MillpondError {
-  const message = `${subject} completed without its output: ${outputError}`
+  const message =
+    outputError === OUTPUT_HIDDEN
+      ? `${subject} completed with an output, but ${outputError}`
+      : `${subject} completed without its output: ${outputError}`
   return new MillpondError('output_unavailable', message, { value: id })
 }
 

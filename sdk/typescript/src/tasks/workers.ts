@@ -9,6 +9,7 @@ import {
   invalidField,
   messageOf,
   MillpondError,
+  namingRole,
   refuseUnknown
 } from '../base/errors.js'
 import { STOP_MARGIN_MS } from '../http/retry.js'
@@ -94,7 +95,7 @@ export class TaskWorkers {
       // A stop during the start is not a failure.
       if (this.#isStopping) return this
       await this.stop()
-      throw error
+      throw namingRole(error)
     }
     return this
   }

@@ -35,6 +35,7 @@ const LOG_BYTES_MAX = 64 * 1024
 const LOG_LINES_MAX = 1000
 /** A longer log gets its own request, which can be given up if it delays the settlement. */
 const CARRIED_LOG_BYTES_MAX = 8 * 1024
+const STREAM_FULL = 'its stream is full'
 
 export interface Report {
   number: number
@@ -113,7 +114,8 @@ export class Reporter {
   #addChunk(json: string, origin: Origin): void {
     if (this.#state === 'closed') return
     this.#chunks ??= new ChunkBuffer()
-    if (!this.#chunks.add(json, origin)) this.#warn(new Error("the worker's buffer is full"), 'chunks')
+    // A full buffer holds more than a stream does, so the server is about to end the stream.
+    if (!this.#chunks.add(json, origin)) this.#warn(new Error(STREAM_FULL), 'chunks')
     if (this.#endsPauseOnChunk) this.#endPause?.()
     this.#sending ??= this.#run()
   }
@@ -309,7 +311,7 @@ export class Reporter {
     }
     try {
       const response = await persist(send, { othersPass, pause })
-      if (response?.stream_full && report?.chunks) this.#endStream('its stream is full')
+      if (response?.stream_full && report?.chunks) this.#endStream(STREAM_FULL)
       if (response && this.#current === report) this.#chunks?.confirm()
     } catch (error) {
       if (isQueueGone(error)) return this.close()

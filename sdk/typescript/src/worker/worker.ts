@@ -4,7 +4,7 @@
  */
 
 import { defer, endOfTick, now, sleep, TIMER_MAX_MS, until } from '../base/clock.js'
-import { checkFunction, checkInteger, hasCode, messageOf, refuseUnknown } from '../base/errors.js'
+import { checkFunction, checkInteger, hasCode, messageOf, namingRole, refuseUnknown } from '../base/errors.js'
 import { TransientMap } from '../base/transient-map.js'
 import { countThatFits } from '../http/coalescer.js'
 import { Overlap, OVERLAP_JOBS_MIN } from '../http/overlap.js'
@@ -117,7 +117,12 @@ export class Worker {
   /** @internal */
   static async start(session: Session, queue: string, kind: WorkerKind<ActiveJob>, options: BatchWorkerOptions) {
     const worker = new Worker(session, queue, kind, options)
-    return worker.#started.then(() => worker)
+    return worker.#started.then(
+      () => worker,
+      (error: unknown) => {
+        throw namingRole(error)
+      }
+    )
   }
 
   private constructor(session: Session, queue: string, kind: WorkerKind<ActiveJob>, options: BatchWorkerOptions) {

@@ -61,9 +61,10 @@ test('a full stream warns once, leaves one gap and does not fail the job', async
 })
 
 test('a burst that overfills the stream ends it, without a hole', async (t) => {
-  const { handle } = await start(t, ({ emit }) => [...Array(150).fill(LARGE), 'z'].forEach(emit))
+  const { handle, errors } = await start(t, ({ emit }) => [...Array(150).fill(LARGE), 'z'].forEach(emit))
   const rest = (await streamOf(handle)).filter((data) => data !== LARGE)
   assert.deepEqual(rest, ['limit', 'completed'])
+  assert.deepEqual(errors, [`dropped chunks of job ${handle.id}: its stream is full`])
 })
 
 test('a character that is split over two chunks is rejoined, also in task.run', async (t) => {

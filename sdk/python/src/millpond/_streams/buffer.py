@@ -18,11 +18,14 @@ class ChunkBuffer:
     def __bool__(self) -> bool:
         return bool(self._pages)
 
-    def add(self, chunk: Wire) -> bool:
-        """Returns false if it drops the chunk."""
-        if self._overflow.by_origin:
+    @property
+    def has_overflowed(self) -> bool:
+        return bool(self._overflow.by_origin)
+
+    def add(self, chunk: Wire) -> None:
+        if self.has_overflowed:
             self._overflow.add(chunk)
-            return False
+            return
         size = len(encode(chunk))
         if self._pages and len(self._pages[-1]) < PAGE_CHUNKS_MAX and self._last_page_bytes + size <= _PAGE_BYTES_MAX:
             self._pages[-1].append(chunk)
@@ -32,7 +35,6 @@ class ChunkBuffer:
             self._last_page_bytes = size
         else:
             self._overflow.add(chunk)
-        return not self._overflow.by_origin
 
     def take(self) -> list[list[Wire]]:
         pages = self._pages + _paged(list(self._overflow.by_origin.values()))

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from typing import Any, NamedTuple, NoReturn
 
-from .._errors import MillpondError
+from .._errors import MillpondError, name_role
 from .._http.connection import Connection
 from .._integrations import tracing
 from .application import Application, connect_like, describe_application, forwarded_signals, unblock_user_signals
@@ -125,6 +125,7 @@ def run_worker(
                     supervisor = Supervisor(application["plan"], server, settings, relay)
                     asyncio.run(supervisor.run(first, forwarded_signals(application)))
             except MillpondError as error:
+                name_role(error, "a worker", "worker")
                 raise StartError(error) from error
     except StartError as error:
         print(f"millpond: {error}", file=sys.stderr)

@@ -57,8 +57,7 @@ class Reporter:
             self._stored = asyncio.Event()
         if kind == "chunk":
             self.has_emitted = True
-            if not self._chunks.add(value):
-                self._warn_of_gap("its buffer is full")
+            self._chunks.add(value)
             self._urgent.set()
         elif kind == "progress":
             self._fields["progress"] = value
@@ -88,9 +87,13 @@ class Reporter:
     async def _send_all(self) -> None:
         while self._has_unsent:
             stored = self._stored
+            has_overflowed = self._chunks.has_overflowed
             reports = self._take_reports()
             for report in reports:
                 await self._store(report)
+            # If the buffered chunks have filled the stream, the rest would have been dropped anyway.
+            if has_overflowed and self._takes_chunks:
+                self._warn_of_gap("its buffer is full")
             stored.set()
             if "chunks" in reports[0]:
                 await _wait(self._ending, _CHUNK_INTERVAL)

@@ -1,7 +1,7 @@
 /** The calls on one batch: any number of jobs, and a final job that runs after them. */
 
 import { warn } from '../../base/connect-options.js'
-import { hasCode, invalidField, refuseUnknown } from '../../base/errors.js'
+import { hasCode, invalidField, namingRole, refuseUnknown } from '../../base/errors.js'
 import { call, pages } from '../../http/api.js'
 import type { InTransaction } from '../../transactions/index.js'
 import { toWire } from '../../wire/convert.js'
@@ -102,9 +102,13 @@ export class JobBatch<Result = unknown> {
   ): AsyncGenerator<T.Job<Data, Output>, void, undefined> {
     refuseUnknown(options, ['states'])
     const filter = { ...options, batchId: this.id, pageSize: JOBS_PER_REQUEST }
-    yield* pages<'jobs', T.Job<Data, Output>>('jobs', (pageToken) =>
-      call(this.#session.connection, 'POST', '/jobs:find', { body: { ...filter, pageToken }, idempotent: true })
-    )
+    try {
+      yield* pages<'jobs', T.Job<Data, Output>>('jobs', (pageToken) =>
+        call(this.#session.connection, 'POST', '/jobs:find', { body: { ...filter, pageToken }, idempotent: true })
+      )
+    } catch (error) {
+      throw namingRole(error, 'batch.members()', 'worker, viewer or operator')
+    }
   }
 
   /** Retries the failed members and returns their number. A final job that was released does not run again. */
