@@ -13,7 +13,6 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
-import starlette.requests
 from support import WAIT, blocks, eventually, extend_tasks, finish, free_port, listens, started, unknown_field
 
 from millpond import Millpond, MillpondError, current_job
@@ -47,7 +46,7 @@ from django.urls import path
 from tasks import shout
 
 settings.configure(ROOT_URLCONF="web", ALLOWED_HOSTS=["*"], MIDDLEWARE=["django.middleware.gzip.GZipMiddleware"])
-urlpatterns = [path("answers/<id>/events", lambda request, id: shout.job(id).events_response(request))]
+urlpatterns = [path("answers/<uuid:id>/events", lambda request, id: shout.job(id).events_response(request))]
 asgi = get_asgi_application()
 wsgi = get_wsgi_application()
 """
@@ -358,16 +357,8 @@ def test_a_browser_gets_server_sent_events(site, app, proxy, spawn):
         assert "startAt" in next_event(response)
     responses = [get(result["id"]), get("not an id"), get("?"), get(id="00000000-0000-4000-8000-000000000001")]
     assert [response.status for response in responses] == [204, 400, 400, 404]
-    # The guide's route has FastAPI check the ID.
-    assert get(id="nope").status == (422 if site == "api" else 400)
-
-
-@pytest.mark.parametrize("id", ["nope", "../x", ""])
-def test_a_malformed_id_gets_status_400_from_fastapi(id, app):
-    request = starlette.requests.Request({"type": "http", "headers": []})
-    handle = app.task(name="shout")(lambda: None).job(id)
-    assert handle.events_response(request).status_code == 400
-    assert asyncio.run(handle.aevents_response(request)).status_code == 400
+    # The guide's routes have the framework check the ID.
+    assert get(id="nope").status == (422 if site == "api" else 404)
 
 
 @pytest.mark.parametrize("site", ["asgi", "wsgi"])

@@ -22,7 +22,7 @@ from ._steps.store import needing_steps
 from ._streams.response import events_response
 from ._streams.viewer import Viewer
 from ._warnings import warn_once
-from ._wire.names import check_id, new_id
+from ._wire.names import new_id
 from ._wire.typed import Types
 
 R_co = TypeVar("R_co", covariant=True)
@@ -189,7 +189,7 @@ class JobHandle(_Connected, Generic[R_co]):
 
     @property
     def _path(self) -> str:
-        return f"/jobQueues/{self.queue}/jobs/{check_id(self.id)}"
+        return f"/jobQueues/{self.queue}/jobs/{self.id}"
 
     def _read(self) -> Operation[Wire]:
         return self._client.connection.request("GET", self._path)
@@ -232,7 +232,7 @@ class JobHandle(_Connected, Generic[R_co]):
         return survivor is not None and (yield from change(survivor))
 
     def _change(self, verb: str, **fields: object) -> Operation[bool]:
-        body = {"jobs": [given(id=check_id(self.id), **fields)]}
+        body = {"jobs": [given(id=self.id, **fields)]}
         return bool(
             (yield from self._client.connection.request("POST", f"/jobQueues/{self.queue}:{verb}", body))["ids"]
         )

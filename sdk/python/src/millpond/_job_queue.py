@@ -40,7 +40,7 @@ from ._records import (
 from ._send import PreparedJob, Sender, check_prepared
 from ._wire.filters import check_filters
 from ._wire.json import copy_json
-from ._wire.names import check_id, check_name, handle_id, retry_key
+from ._wire.names import check_id, check_name, retry_key
 from ._wire.stored_error import stored_error
 
 _logger = logging.getLogger("millpond")
@@ -59,7 +59,7 @@ class JobQueue:
         self._path = f"/jobQueues/{name}"
 
     def job(self, id: str | UUID) -> JobHandle[Any]:
-        return JobHandle(self._client, self.name, handle_id(id))
+        return JobHandle(self._client, self.name, check_id(id))
 
     def prepare(self, data: object = None, **options: Unpack[JobOptions]) -> PreparedJob[Any]:
         """Returns a job without sending it, for `enqueue_all`, a flow, a batch or a schedule."""

@@ -16,7 +16,7 @@ from ._options import Duration, JobOptions, ServiceSettings, overridden
 from ._records import Wire
 from ._send import PreparedJob, Sender
 from ._tasks.rules import TaskRules
-from ._wire.names import check_name, handle_id
+from ._wire.names import check_id, check_name
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -118,7 +118,7 @@ class Task(Generic[P, R, C]):
 
     def job(self, id: str | UUID) -> JobHandle[R]:
         """Returns the handle of a job in this task's queue."""
-        handle: JobHandle[R] = JobHandle(self._client, self.queue, handle_id(id))
+        handle: JobHandle[R] = JobHandle(self._client, self.queue, check_id(id))
         return handle._with_types(self._rules.types)
 
     def _sender(self) -> Sender:

@@ -10,7 +10,6 @@ from .._operation import Operation, Sleep
 from .._options import given
 from .._records import Wire
 from .._steps.store import lacks_route
-from .._wire.names import check_id
 from .polls import NextNews, poll
 
 _CURSOR = re.compile("[!-~]{1,1024}")
@@ -27,7 +26,7 @@ class Viewer:
         self._client = client
         inline = _INLINE_CURSOR.fullmatch(after or "") if client.is_inline else None
         self._inline_seen_count = int(inline[1]) if inline else 0
-        self._job = given(queue=queue, id=check_id(id), after=None if inline else after or None)
+        self._job = given(queue=queue, id=id, after=None if inline else after or None)
         self._busy_until = 0.0
         self._retry_delay = RETRY_INTERVAL
         # At first, a proxy's 404 page means a wrong URL. Later, it means a deploy.

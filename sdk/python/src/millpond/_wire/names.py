@@ -5,7 +5,7 @@ import re
 import time
 from uuid import UUID
 
-from .._errors import MillpondError, invalid_field
+from .._errors import invalid_field
 
 _NAME = re.compile(r"(?!\.\.?$)[A-Za-z0-9_.~-]{1,255}")
 
@@ -33,13 +33,3 @@ def check_id(id: object) -> str:
         return str(UUID(str(id)))
     except ValueError:
         raise invalid_field("id", id, "a UUID") from None
-
-
-def handle_id(id: object) -> str:
-    """Keeps a malformed string, as from a URL. The handle's calls refuse it, and `events_response` returns 400."""
-    try:
-        return check_id(id)
-    except MillpondError:
-        if isinstance(id, str):
-            return id
-        raise
