@@ -8,11 +8,16 @@ import re
 import runpy
 import subprocess
 import sys
+from email.utils import formatdate
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
+from urllib.error import HTTPError
 
+import pytest
 from support import WAIT, SecuredServer, blocks, eventually
 
-from millpond import Millpond
+from millpond import Millpond, SnoozeError
 
 # The first page defines `app`.
 PAGES = [
@@ -61,6 +66,16 @@ def test_the_job_recipes(server, app, worker, monkeypatch):
     assert [job.data for job in app.job_queue("orders").fetch(2)] == ["charge"]
     emails = app.job_queue("emails").get().raw["spec"]
     assert (emails["rate_limit"]["max"], emails["group_rate_limit"]["max"]) == (5, 100)
+
+
+@pytest.mark.parametrize(("header", "delay"), [("30", 30), (formatdate(1600, usegmt=True), 600), ("0", 1), (None, 1)])
+def test_the_recipe_that_obeys_retry_after(header, delay, monkeypatch):
+    Path("ask.py").write_text(blocks("docs/guides/limit-the-rate.md")[1])
+    ask = runpy.run_path("ask.py")["ask"]
+    monkeypatch.setenv("MODEL_URL", "unused")
+    refusal = HTTPError("unused", 429, "", {"retry-after": header}, None)
+    ask.__globals__.update(urlopen=Mock(side_effect=refusal), time=SimpleNamespace(time=lambda: 1000))
+    assert pytest.raises(SnoozeError, ask, "hi").value.delay == delay
 
 
 def test_the_recipe_that_erases_a_tenant():

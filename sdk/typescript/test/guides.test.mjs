@@ -14,6 +14,7 @@ import { startMock } from './support/mock.mjs'
 import { blocks } from './support/page.mjs'
 import { query, startPostgres } from './support/postgres.mjs'
 import { repository, startServer } from './support/server.mjs'
+import { eventually } from './support/wait.mjs'
 
 /** Only detects a hang. */
 const timeout = 120_000
@@ -131,8 +132,9 @@ follow('run-jobs-in-order', async () => {
 
 test('limit-the-rate', { timeout }, async (t) => {
   let calls = 0
+  let retryAfter = '1'
   const provider = await startMock(t, (_, response) => {
-    response.writeHead(++calls === 1 ? 429 : 200, { 'retry-after': '0.01' }).end('short')
+    response.writeHead(++calls === 2 ? 200 : 429, { 'retry-after': retryAfter }).end('short')
   })
   process.env.MODEL_URL = provider.url
   const page = read('limit-the-rate')
@@ -140,6 +142,13 @@ test('limit-the-rate', { timeout }, async (t) => {
   const queue = client.jobQueue('classify')
   const { value: job } = await queue.findJobs().next()
   assert.deepEqual([await queue.result(job.id), calls], ['short', 2])
+  retryAfter = new Date(Date.now() + 3_600_000).toUTCString()
+  await queue.send('Another story')
+  const heldUntil = await eventually('the limit is held until the date', async () => {
+    const { heldUntil } = await client.limit('model').get()
+    return heldUntil >= new Date(retryAfter) - 60_000 && heldUntil
+  })
+  assert.ok(heldUntil - new Date(retryAfter) < timeout)
   await runCommands(page)
 })
 
