@@ -363,3 +363,10 @@ def test_a_redrive_refuses_a_filter_without_a_value_and_warns_of_what_it_leaves(
         queue.unschedule(None)
     assert queue.redrive(data={"tenant": None}, destination=None) == 0
     assert "could not move 1 of" in caplog.text
+
+
+def test_a_change_of_more_jobs_than_one_request_takes(app):
+    queue = app.job_queue("many")
+    ids = [handle.id for handle in app.enqueue_all([queue.prepare()] * 1001)]
+    pytest.raises(MillpondError, queue.delete_jobs, [*ids, "nope"]).match("expected a UUID")
+    assert sorted(queue.delete_jobs(ids)) == sorted(ids)

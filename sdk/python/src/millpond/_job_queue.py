@@ -10,6 +10,7 @@ from ._client import Client
 from ._declarations import linked_queues
 from ._errors import MillpondError, invalid_field, seconds
 from ._handle import JobHandle
+from ._http.connection import JOBS_PER_REQUEST
 from ._integrations import tracing
 from ._listing import PAGE_SIZE_MAX, Listing, both_iterators
 from ._middleware import around_send
@@ -318,10 +319,14 @@ class JobQueue:
         targets = [jobs] if isinstance(jobs, str) or not isinstance(jobs, Iterable) else jobs
         may_abort = verb in ("fail", "release")
         addresses = [_address(job, may_abort=may_abort) | given(discard_steps=discard_steps or None) for job in targets]
-        if not addresses:
-            return []
+        changed: list[str] = []
+        for start in range(0, len(addresses), JOBS_PER_REQUEST):
+            changed += yield from self._change_page(verb, addresses[start : start + JOBS_PER_REQUEST], given(**fields))
+        return changed
+
+    def _change_page(self, verb: str, addresses: list[Wire], fields: Wire) -> Operation[list[str]]:
         fenced = all("lease_generation" in address for address in addresses)
-        body = given(**fields) | {"jobs": addresses}
+        body = fields | {"jobs": addresses}
         with tracing.span(self._client, verb, self.name, addresses):
             try:
                 return list((yield from self._post(verb, body, idempotent=fenced))["ids"])
