@@ -25,7 +25,7 @@ def start(app):
 
 
 def costs(app, queue):
-    return sorted(job.raw["cost"] for job in app.job_queue(queue).find_jobs())
+    return sorted(job.cost for job in app.job_queue(queue).find_jobs())
 
 
 def test_tasks_share_a_limit_that_only_a_worker_or_an_operator_changes(local, drain):
@@ -146,11 +146,17 @@ def test_bad_options_are_refused_by_name_and_store_nothing(local):
         (lambda: task("nan", queue="q", limit=model, cost=lambda: math.nan).enqueue(), "cost is nan"),
         (lambda: task("none", queue="q", limit=model, cost=lambda: None).enqueue(), "cost is None"),
         (lambda: task("typo", queue="r", limit="modle").enqueue(), "modle"),
-        (lambda: local.queue_task("a", input=None, limit=model, default_cost=11).enqueue(), "cost.*11.*model"),
+        (
+            lambda: local.queue_task("a", input=None, limit=model, default_cost=11).enqueue(),
+            "default_cost is 11.*model",
+        ),
         (lambda: SnoozeError(1, hold="tenant"), "hold is 'tenant'"),
         (lambda: SnoozeError(1, hold="group", hold_queue=True), "hold_queue"),
     ]:
         pytest.raises(MillpondError, declare).match(message)
+    other = Millpond()
+    other.task(name="dear", queue="s", limit=other.limit("model", max=10, per=1), default_cost=11)(lambda: None)
+    pytest.raises(MillpondError, start, other).match("default_cost is 11.*model")
     assert local.limits() == local.job_queues() == []
 
 
@@ -189,12 +195,26 @@ def test_a_snooze_holds_its_group_or_limit_until_run_deferred(local, millpond_se
     local.enqueue_all([free.prepare("group"), free.prepare("limit"), free.using(group="c").prepare("group")])
     assert [job.state for job in drain()] == ["created"] * 3
     assert [line.partition(" of ")[0] for line in logged()] == ["cannot hold the group", "cannot hold the limit"]
+    assert logged()[-1].endswith(": the queue free has no limit")
     api.hold(HOUR)
     local.job_queue("free").hold(HOUR, group_id="d")
     assert [each.id for each in local.job_queue("free").get().held_groups] == ["c", "d"]
     is_refusing = False
     millpond_server.run_deferred()
     assert [job.state for job in drain()] == ["completed"] * 6
+
+
+def test_a_snooze_of_a_month_holds_for_14_days(local, drain):
+    @local.queue_task("monthly", limit=local.limit("quota", max=10, per=1), cost=lambda: 3)
+    def monthly():
+        assert current_job().cost == 3
+        raise SnoozeError(timedelta(days=30), hold="limit")
+
+    monthly.enqueue()
+    [job] = drain()
+    ends = job.start_at, local.limit("quota").get().held_until
+    assert [round((end - job.create_time) / timedelta(days=1)) for end in ends] == [30, 14]
+    assert (job.cost, job.retry_count) == (3, 0)
 
 
 BATCH_HANDLER = """

@@ -136,8 +136,12 @@ export class Millpond {
     return this.registry.declare(name, options as TaskOptions, handler as TaskHandler<unknown, unknown> | undefined)
   }
 
-  /** Declares a rate limit that tasks can share. It sends no request: a sender creates it, and `work` updates it. */
-  limit(name: string, options: T.LimitOptions): Limit {
+  /**
+   * Declares a rate limit that tasks can share. It sends no request: a sender creates it, and `work` updates it.
+   * Without options, it only returns the handle.
+   */
+  limit(name: string, options?: T.LimitOptions): Limit {
+    if (options === undefined) return this.registry.queues.limits.get(name) ?? this.registry.queues.newLimit(name)
     return this.registry.declareLimit(name, options)
   }
 

@@ -82,7 +82,7 @@ describe('job options', () => {
       ['rateLimit.perMs', () => queue.update({ rateLimit: { max: 1, perMs: 1 } })],
       ['max', () => fixture.millpond.queue('plain').create({ backoff: { max: 1 } })],
       ['delayMs', () => queue.hold({ delayMs: 15 * 24 * HOUR })],
-      ['delayMs', async () => new SnoozeError({ delayMs: 15 * 24 * HOUR, holdQueue: true })],
+      ['delayMs', async () => new SnoozeError({ delayMs: Infinity, holdQueue: true })],
       ['delayMs', async () => new RetryAfterError('busy', { delayMs: NaN })],
       ['key', () => queue.pauseSchedule('absent')]
     ])

@@ -175,6 +175,37 @@ test('a batch holds each of its groups, and warns of the holds that cannot apply
     errors.map(({ field, value }) => `${field} ${value}`),
     ['hold group', 'hold limit']
   )
+  assert.match(errors[1].message, /of the limit: the queue \S+ has no limit$/)
+})
+
+test('a snooze of a month holds for 14 days', async (t) => {
+  const app = newApp(t)
+  const dayMs = 24 * HOUR_MS
+  const limit = app.limit('quota', hourly(10))
+  const task = app.task('monthly', { limit }, () => {
+    throw new SnoozeError({ delayMs: 30 * dayMs, hold: 'limit' })
+  })
+  const handle = await task.enqueue()
+  await app.work()
+  await untilDeferred(task.queue, 1)
+  const { startAt, createTime, retryCount } = await handle.get()
+  const days = [startAt, (await limit.get()).heldUntil].map((end) => Math.round((end - createTime) / dayMs))
+  assert.deepEqual([days, retryCount], [[30, 14], 0])
+})
+
+test('a limit without options is a handle that declares nothing', async (t) => {
+  const [owner, app] = [newApp(t), newApp(t)]
+  const limit = app.limit('theirs')
+  await assert.rejects(limit.get(), { code: 'limit_not_found' })
+  await assert.rejects(limit.ensure(), { field: 'options', message: /max and perMs/ })
+  const declared = owner.limit('theirs', hourly(7))
+  assert.equal(owner.limit('theirs'), declared)
+  await declared.ensure()
+  const task = app.task('borrower', { limit }, () => {})
+  await app.work()
+  await (await task.enqueue()).result()
+  const { max, used } = await limit.get()
+  assert.deepEqual([max, used], [7, 1])
 })
 
 test('an older server refuses limits and breakers by name', async (t) => {

@@ -94,6 +94,8 @@ class JobContext(StepMethods, CallMethods):
         self.queue: str = job["queue"]
         self.retry_count: int = job["retry_count"]
         """0 in the first attempt."""
+        self.cost: int | None = job.get("cost")
+        """What each start uses of its queue's named limit. None means 1."""
         self.task = self.queue if rules.is_bare else task_name(job)
         """The task's name, or None for another payload."""
         self.data: Any = job["data"]

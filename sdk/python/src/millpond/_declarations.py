@@ -222,5 +222,7 @@ def _name_subject(error: MillpondError, action: str, names: list[str]) -> None:
         names = [names[int(place[1])]]
         error.field = error.field.removeprefix(place[0])
         error.message = error.message.replace(place[0], "")
+    if error.field == "cost":
+        error.field, error.message = "default_cost", error.message.replace("cost is", "default_cost is", 1)
     attempted = f"{action} {names[0]}" if len(names) == 1 else f"{action}s"
     error.message = f"cannot {attempted}: {error}"

@@ -129,7 +129,8 @@ class RetryAfterError(Exception):
 class SnoozeError(Exception):
     """Runs the job again after `delay`, without using an attempt.
 
-    `hold` also holds its queue, its group or all queues of its limit that long. `hold_queue` means `hold="queue"`.
+    `hold` also holds its queue, its group or all queues of its limit that long, up to 14 days.
+    `hold_queue` means `hold="queue"`.
     """
 
     # For the pickles and stored errors of 0.4.0.

@@ -85,6 +85,8 @@ class Job:
     batch_id: str | None = None
     """The batch of which it is a member or the final job."""
     caller: JobCaller | None = None
+    cost: int | None = None
+    """What each start uses of its queue's named limit. None means 1."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -306,6 +308,7 @@ def read_job(job: Wire) -> Job:
         output_error=job.get("output_error"),
         batch_id=job.get("batch_id"),
         caller=read_caller(job),
+        cost=job.get("cost"),
     )
 
 

@@ -49,8 +49,12 @@ export class Millpond {
     this.#queues = new SenderQueues(this.#connection, (name) => this.#settings.get(name))
   }
 
-  /** Declares a rate limit that tasks can share. It sends no request: the first send creates it if it is missing. */
-  limit(name: string, options: LimitOptions): Limit {
+  /**
+   * Declares a rate limit that tasks can share. It sends no request: the first send creates it if it is missing.
+   * Without options, it only returns the handle.
+   */
+  limit(name: string, options?: LimitOptions): Limit {
+    if (options === undefined) return this.#queues.limits.get(name) ?? this.#queues.newLimit(name)
     const limit = this.#queues.newLimit(name, options)
     this.#queues.limits.set(name, limit)
     return limit

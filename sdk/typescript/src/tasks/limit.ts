@@ -1,6 +1,6 @@
 /** A rate limit that several queues share. */
 
-import { checkBoolean, checkInteger, hasCode, refuseUnknown } from '../base/errors.js'
+import { checkBoolean, checkInteger, hasCode, invalidField, refuseUnknown } from '../base/errors.js'
 import { call } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
 import type { Method } from '../http/exchange.js'
@@ -12,30 +12,30 @@ import { checkDeclaredName } from './sending.js'
 
 const WINDOW_MAX_MS = 31 * 86_400_000
 
-/** A named limit, from `Millpond.limit`. It is created on first use. */
+/** A named limit, from `Millpond.limit`. If it has options, it is created on first use. */
 export class Limit {
   readonly name: string
-  readonly options: Readonly<Required<T.LimitOptions>>
+  readonly options: Readonly<Required<T.LimitOptions>> | undefined
   readonly #connection: Connection
   readonly #create: () => Promise<unknown>
 
   /** @internal */
-  constructor(connection: Connection, name: string, options: T.LimitOptions, create: () => Promise<unknown>) {
+  constructor(
+    connection: Connection,
+    name: string,
+    options: T.LimitOptions | undefined,
+    create: () => Promise<unknown>
+  ) {
     checkDeclaredName(name)
-    refuseUnknown(options, ['max', 'perMs', 'perGroup', 'countResumes'])
-    const { max, perMs, perGroup = false, countResumes = true } = options
-    checkInteger('max', max, 1, COST_MAX)
-    checkInteger('perMs', perMs, 1000, WINDOW_MAX_MS)
-    checkBoolean('perGroup', perGroup)
-    checkBoolean('countResumes', countResumes)
     this.name = name
-    this.options = { max, perMs, perGroup, countResumes }
+    this.options = options === undefined ? undefined : withDefaults(options)
     this.#connection = connection
     this.#create = create
   }
 
   /** Creates or updates the limit as an operator would. Only job queues need it, since a task declares its limit. */
-  ensure(): Promise<T.LimitInfo> {
+  async ensure(): Promise<T.LimitInfo> {
+    if (!this.options) throw invalidField('options', undefined, `max and perMs in limit('${this.name}', options)`)
     return this.#request('PUT', '', this.options)
   }
 
@@ -65,8 +65,19 @@ export class Limit {
       return await send()
     } catch (error) {
       if (!hasCode(error, 'limit_not_found')) rethrowUnsupported(error, 'named limits')
+      if (!this.options) throw error
     }
     await this.#create()
     return send()
   }
+}
+
+function withDefaults(options: T.LimitOptions): Required<T.LimitOptions> {
+  refuseUnknown(options, ['max', 'perMs', 'perGroup', 'countResumes'])
+  const { max, perMs, perGroup = false, countResumes = true } = options
+  checkInteger('max', max, 1, COST_MAX)
+  checkInteger('perMs', perMs, 1000, WINDOW_MAX_MS)
+  checkBoolean('perGroup', perGroup)
+  checkBoolean('countResumes', countResumes)
+  return { max, perMs, perGroup, countResumes }
 }

@@ -37,7 +37,7 @@ export class SenderQueues {
   }
 
   /** Returns a limit that is not in `limits` yet. */
-  newLimit(name: string, options: T.LimitOptions): Limit {
+  newLimit(name: string, options?: T.LimitOptions): Limit {
     return new Limit(this.#connection, name, options, () => this.declareLimits('ensure', [name]))
   }
 

@@ -9,7 +9,8 @@ import { zeroIfPast } from '../wire/convert.js'
 const DAY_MS = 86_400_000
 /** @internal */
 export const DELAY_MAX_MS = 36_500 * DAY_MS
-const HOLD_MAX_MS = 14 * DAY_MS
+/** @internal */
+export const HOLD_MAX_MS = 14 * DAY_MS
 const HOLDS = ['queue', 'group', 'limit'] as const
 
 export type Hold = (typeof HOLDS)[number]
@@ -21,9 +22,9 @@ export class SnoozeError extends Error {
   }
 
   override readonly name: string = 'SnoozeError'
-  /** Up to 100 years, or 14 days with a hold. A negative delay is 0. */
+  /** Up to 100 years. A negative delay is 0. */
   readonly delayMs: number
-  /** What is held for the same time: the job's queue, its group, or all queues of its limit. Default: nothing. */
+  /** What is held as long, up to 14 days: the job's queue, its group, or all queues of its limit. Default: nothing. */
   readonly hold?: Hold | undefined
   /** The same as `hold: 'queue'`. */
   readonly holdQueue: boolean
@@ -35,7 +36,7 @@ export class SnoozeError extends Error {
     if (hold !== undefined && !HOLDS.includes(hold)) throw invalidField('hold', hold, 'queue, group or limit')
     if (holdQueue && hold !== 'queue') throw invalidField('hold', hold, 'none with holdQueue')
     super(`snoozed for ${delayMs} ms`, options)
-    this.delayMs = checkDelay(delayMs, hold ? HOLD_MAX_MS : DELAY_MAX_MS)
+    this.delayMs = checkDelay(delayMs, DELAY_MAX_MS)
     this.hold = hold
     this.holdQueue = hold === 'queue'
   }

@@ -4,7 +4,7 @@ import { hasCode, MillpondError } from '../base/errors.js'
 import { call } from '../http/api.js'
 import { unsupported } from '../http/server.js'
 import { jobQueuePath } from '../wire/paths.js'
-import type { Hold } from './delays.js'
+import { HOLD_MAX_MS, type Hold } from './delays.js'
 import type { Owner } from './owner.js'
 import type { LeasedJob, Settlement } from './settlement.js'
 
@@ -33,12 +33,13 @@ async function storeHold({ session, queue, report }: Owner, { job, hold, delayMs
   }
   if (hold === 'group' && !job.group) return warn('it was sent without a group')
   const scope = { queue: {}, group: { groupId: job.group?.id }, limit: { limit: true } }[hold]
-  const request = { body: { ...scope, delayMs }, idempotent: true, untraced: true }
+  const request = { body: { ...scope, delayMs: Math.min(delayMs, HOLD_MAX_MS) }, idempotent: true, untraced: true }
   try {
     await call(session.connection, 'POST', `${jobQueuePath(queue)}:hold`, request)
   } catch (error) {
     if (hasCode(error, 'unknown_field')) warn(unsupported(`hold: '${hold}'`))
-    else if (hasCode(error, 'invalid_field')) warn(error.message)
+    else if (hasCode(error, 'invalid_field'))
+      warn(error.field === 'limit' ? `the queue ${queue} has no limit` : error.message)
     else report(error)
   }
 }
