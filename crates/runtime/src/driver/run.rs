@@ -34,7 +34,8 @@ impl Slot {
             inbox.abandoned.iter().copied().partition(|ticket| state.callers.contains_key(ticket));
         let mut commands = Vec::with_capacity(inbox.mails.len());
         for (ticket, mail) in inbox.mails {
-            state.callers.insert(ticket, Caller { sender: mail.sender, bytes: mail.bytes });
+            let caller = Caller { sender: mail.sender, bytes: mail.bytes, waits: mail.command.waits() };
+            state.callers.insert(ticket, caller);
             commands.push((ticket, mail.command, mail.reserved_bytes));
         }
         let woken = inbox.woken && !shared.is_closing() && !self.is_deleted() && !self.is_leaving();
@@ -64,6 +65,7 @@ impl Slot {
             }
         } else {
             self.keep_for_later(state, commands, inbox.notices, &inbox.abandoned);
+            self.remove_abandoned(&mut state.callers, &inbox.abandoned);
             // Must come second, so that no command is kept after its caller gets a "not applied" error.
             self.give_up_waiting(shared, state);
         }
@@ -83,9 +85,9 @@ impl Slot {
     /// mailbox capacity. A send does get one, and holds its memory until then.
     fn remove_abandoned(&self, callers: &mut HashMap<Ticket, Caller>, left: &[Ticket]) {
         for ticket in left {
-            if callers.get(ticket).is_some_and(|caller| caller.bytes == 0) {
+            if let Some(caller) = callers.get(ticket).filter(|caller| caller.waits || caller.bytes == 0) {
+                self.release_capacity(caller.bytes);
                 callers.remove(ticket);
-                self.release_capacity(0);
             }
         }
     }
@@ -133,10 +135,10 @@ impl Slot {
         abandoned: &[Ticket],
     ) {
         if let Phase::Failed(failed) = &mut state.phase {
-            abandoned.iter().for_each(|&ticket| failed.left.abandon(ticket));
             for (ticket, command, _) in commands {
                 failed.left.keep(Some(ticket), command);
             }
+            abandoned.iter().for_each(|&ticket| failed.left.abandon(ticket));
             for command in notices {
                 failed.left.keep(None, command.into());
             }

@@ -123,6 +123,8 @@ pub(crate) struct State {
 pub(crate) struct Caller {
     pub(crate) sender: Reply,
     pub(crate) bytes: usize,
+    /// Whether its command is cancelled without a response if it leaves.
+    pub(crate) waits: bool,
 }
 
 pub(crate) enum Phase {

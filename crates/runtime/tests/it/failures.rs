@@ -248,6 +248,17 @@ async fn commands_wait_for_an_unavailable_store_and_finish_when_it_reopens() {
     assert_eq!(world.lease("mail", 0).await.len(), 1);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_poll_that_leaves_during_an_outage_holds_no_room_in_the_mailbox() {
+    let (world, faults) = world().await;
+    faults.unopenable.store(u32::MAX, Ordering::SeqCst);
+    faults.full.store(1, Ordering::SeqCst);
+    let refused = world.engine.submit(ENVIRONMENT, send("mail", "lost")).await;
+    assert!(matches!(refused, Err(EngineError::Full)), "{refused:?}");
+    begin(&mut Box::pin(world.engine.submit(ENVIRONMENT, lease("mail", Duration::from_secs(20))))).await;
+    eventually_async("the mailbox is empty", async || world.engine.metrics().commands_waiting == 0).await;
+}
+
 /// Polls a request until it waits for its response. The engine has then accepted it, but may not have applied it.
 async fn begin(call: &mut (impl Future + Unpin)) {
     tokio::select! {

@@ -1,5 +1,6 @@
 //! The long poll for events, and the place in line. The clock stands still, so only an event can end a wait.
 
+use millpond_test_wait::{DEADLINE, eventually_async};
 use serde_json::{Value, json};
 
 use super::steps::{fenced, pick};
@@ -42,6 +43,21 @@ async fn each_change_wakes_a_viewer_and_only_the_latest_snapshot_is_sent() {
     );
     assert_eq!(woken_by(&jobs, &mut viewer, jobs.pass(20)).await, json!(null));
     assert_eq!(woken_by(&jobs, &mut viewer, async { jobs.server.shutdown.drain() }).await, json!(null));
+}
+
+#[tokio::test]
+async fn a_viewer_that_leaves_holds_no_room_in_the_mailbox_and_does_not_block_a_stop() {
+    let jobs = Jobs::with(json!({})).await;
+    let mut viewer = Viewer::of(&jobs.send(json!({})).await);
+    viewer.poll(&jobs, "0s").await;
+    tokio::select! {
+        biased;
+        news = viewer.poll(&jobs, "20s") => panic!("the poll has returned {news}"),
+        _ = jobs.status() => {}
+    }
+    let engine = &jobs.server.engine;
+    eventually_async("the mailbox is empty", async || engine.metrics().commands_waiting == 0).await;
+    tokio::time::timeout(DEADLINE, engine.shut_down()).await.expect("the engine stops");
 }
 
 #[tokio::test]
