@@ -35,6 +35,14 @@ pub(super) const MISSED: Stop = Stop::Needs(Vec::new());
 
 /// The fewest entries that a read of a range asks for.
 const READ_AHEAD: usize = 32;
+/// The most entries that it asks for because of deleted ones.
+const READ_AHEAD_MAX: usize = 1_024;
+
+/// Returns the size of a read that follows `deleted` entries of a range. The transaction runs again after each read, so
+/// reads of a fixed size would make one that empties a range quadratic.
+fn read_limit(ahead: usize, deleted: usize) -> usize {
+    (deleted * 8).min(READ_AHEAD_MAX).max(ahead).max(2)
+}
 
 /// A job as the rules see it.
 #[derive(Clone, Debug)]
@@ -371,8 +379,9 @@ impl<'a> Transaction<'a> {
                 self.charge.loaded += found.map_or(0, |(_, value)| Charge::of(value));
                 Ok(found.map(|(key, value)| (key.clone(), value.clone())))
             }
-            Err(from) => {
-                let range = JobRange { from: from.clone(), until: until.clone(), limit: ahead.max(2) };
+            Err(unknown) => {
+                let limit = read_limit(ahead, entries.range((from, end)).count());
+                let range = JobRange { from: unknown.clone(), until: until.clone(), limit };
                 self.needs.push(K::read(range));
                 Err(MISSED)
             }
@@ -471,5 +480,16 @@ impl<'a> Transaction<'a> {
         }
         // Assume that an unknown claim is free, to find the other rows that are needed before asking for it.
         known.is_none_or(|claim| claim == Claim::Free)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{READ_AHEAD, read_limit};
+
+    #[test]
+    fn emptying_a_range_of_a_thousand_entries_takes_three_reads() {
+        let known = (0..3).fold(0, |known, _| known + read_limit(READ_AHEAD, known));
+        assert!(known > 1_000, "{known}");
     }
 }
