@@ -132,7 +132,7 @@ millpond limit set crm 100/10s --per-group true
 millpond limit list
 millpond limit show model
 millpond limit hold model --delay 30s
-millpond limit delete model
+millpond limit delete model --yes
 millpond message show mail msg_…
 millpond message delete mail msg_…
 millpond nack mail msg_…@1048577 --delay 5m --error 'the mail server is down'

@@ -39,7 +39,7 @@ pub use declaration::{
     SettingSet,
 };
 pub use fetch::rate::RateLimit;
-pub use fetch::rate::named::{LimitRow, LimitSettings, LimitView};
+pub use fetch::rate::named::{CountedStart, LimitRow, LimitSettings, LimitView};
 pub use fetch::rate::parking::aside::Aside;
 pub use flow::{FlowMember, FlowPlace, Members, OnParentFailure};
 pub use follow::successor::JobIdentity;

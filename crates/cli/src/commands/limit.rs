@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::Common;
 use super::job_queue::hold;
+use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, abbreviated, count_of, duration, fields, when};
 use crate::value;
@@ -14,7 +15,7 @@ use crate::value;
 #[derive(Debug, Subcommand)]
 pub(crate) enum LimitCommand {
     /// Delete a limit that no queue uses
-    Delete(Named),
+    Delete(Delete),
     /// Keep all queues that use a limit from starting jobs for a time
     Hold(Hold),
     /// List the limits of an environment, with their use
@@ -28,7 +29,7 @@ pub(crate) enum LimitCommand {
 impl LimitCommand {
     pub(crate) async fn run(&self) -> Outcome {
         match self {
-            LimitCommand::Delete(limit) => limit.delete().await,
+            LimitCommand::Delete(command) => command.run().await,
             LimitCommand::Hold(command) => command.run().await,
             LimitCommand::List(common) => list(common).await,
             LimitCommand::Set(command) => command.run().await,
@@ -156,10 +157,30 @@ impl Named {
         self.common.format.show(&limit, || describe(&limit))?;
         Ok(Exit::Done)
     }
+}
 
-    async fn delete(&self) -> Outcome {
+#[derive(Debug, Args)]
+pub(crate) struct Delete {
+    /// Name of the limit
+    name: String,
+
+    #[command(flatten)]
+    confirm: Confirm,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Delete {
+    async fn run(&self) -> Outcome {
+        let what = format!("delete limit {}", self.name);
+        self.confirm.check(&what)?;
+        if !self.confirm.is_given() {
+            let question = format!("Delete limit {} with its counts and holds?", self.name);
+            self.confirm.ask(&what, &question).await?;
+        }
         let deleted = self.common.client()?.jobs().delete_limit(&self.name).await;
-        deleted.map_err(|error| failed(&format!("delete limit {}", self.name), &error))?;
+        deleted.map_err(|error| failed(&what, &error))?;
         let result = json!({ "limit": self.name, "deleted": true });
         self.common.format.show(&result, || format!("deleted limit {}", self.name))?;
         Ok(Exit::Done)

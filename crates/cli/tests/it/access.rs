@@ -64,7 +64,7 @@ fn a_key_with_a_role_is_created_listed_and_confined() {
     assert!(server.run(&["key", "list"]).done().contains("sender+signal+cancel on ocr-*, without payloads"));
     let worker = server.json_one("key-create", &["--role=worker", "--queue=a", "--limit=model,ocr-*"]);
     assert!(server.run(&["key", "list"]).done().contains("worker on a and the limits model,ocr-*"));
-    assert!(server.run(&["key", "create", "--role=worker", "--limit=model"]).failed(2).contains("--queue"));
+    assert!(server.run(&["key", "create", "--role=worker", "--limit=model"]).misused().contains("--queue"));
     for (limit, code) in [("model", 0), ("crm", 1)] {
         server.run(&["limit", "set", limit, "1/1s"]).done();
         let shown =

@@ -38,10 +38,14 @@ fn queues_share_a_limit_by_cost_until_it_is_detached_and_deleted() {
     assert!(show(&server, &send(&server, &["--unset=cost"]))["cost"].is_null());
     assert_eq!(server.json_one("schedule-set", &[QUEUE, "0 0 29 2 *", "--cost=0"])["job"]["cost"], 0);
 
-    assert!(server.run(&["limit", "delete", "60s"]).failed(1).contains("--limit none"));
+    assert!(server.run(&["limit", "delete", "60s"]).failed(2).contains("--yes"));
+    assert!(server.run(&["limit", "delete", "60s", "--yes"]).failed(1).contains("--limit none"));
     server.json_one("job-queue-update", &[QUEUE, "--limit=none"]);
     server.json_one("job-queue-update", &["other", "--reset=limit"]);
-    assert_eq!(server.json_one("limit-delete", &["60s"]), json!({ "limit": "60s", "deleted": true }));
+    assert_eq!(
+        server.json_one("limit-delete", &["60s", "--yes"]),
+        json!({ "limit": "60s", "deleted": true })
+    );
     assert!(server.run(&["limit", "show", "60s"]).failed(1).contains("millpond limit list"));
 }
 
@@ -53,7 +57,7 @@ fn a_new_rate_keeps_the_other_settings_of_a_limit() {
     assert_eq!([&limit["per_group"], &limit["count_resumes"]], [true, false]);
     assert_eq!(server.json_one("limit-set", &["crm", "5/1h", "--per-group", "false"])["per_group"], false);
     assert!(server.run(&["limit", "set", "crm", "0/1h"]).failed(1).contains("max"));
-    assert!(server.run(&["limit", "set", "crm", "5"]).failed(2).contains("90000/1m"));
+    assert!(server.run(&["limit", "set", "crm", "5"]).misused().contains("90000/1m"));
 }
 
 #[test]
@@ -61,7 +65,7 @@ fn holds_of_a_group_and_a_limit_are_shown_and_cleared() {
     let (_directory, server) = server(&[]);
     let hold = |flags: [&str; 2]| server.run(&[&["job-queue", "hold", QUEUE][..], &flags].concat());
     assert!(hold(["--limit", "--delay=1h"]).failed(1).contains("limit"));
-    assert!(hold(["--clear", "--delay=1h"]).failed(2).contains("--clear"));
+    assert!(hold(["--clear", "--delay=1h"]).misused().contains("--clear"));
     server.json_one("limit-set", &["crm", "5/1h", "--per-group"]);
     server.json_one("job-queue-update", &[QUEUE, "--limit=crm"]);
     let [held, free] = ["a", "b"].map(|group| send(&server, &["--group", group]));
@@ -107,7 +111,9 @@ fn a_breaker_is_configured_shown_and_closed() {
     for command in ["queue", "job-queue"] {
         let update = |flag| server.run(&[command, "update", QUEUE, flag]);
         assert!(update("--circuit-breaker=failures=1").failed(1).contains("failures"));
-        assert!(update("--circuit-breaker=tries=3").failed(2).contains("failures=5"));
-        assert!(update("--set=circuit_breaker=true").failed(2).contains("--circuit-breaker"));
+        assert!(update("--circuit-breaker=tries=3").misused().contains("failures=5"));
+        let refused = update("--set=circuit_breaker=true");
+        let error = if command == "queue" { refused.failed(2) } else { refused.misused() };
+        assert!(error.contains("--circuit-breaker"), "{error}");
     }
 }

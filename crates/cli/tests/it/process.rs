@@ -59,6 +59,13 @@ impl Ran {
         assert!(first.is_some_and(|line| line.starts_with("millpond: ")), "{}", self.stderr);
         self.stderr
     }
+
+    /// Returns the error of arguments that do not parse.
+    #[track_caller]
+    pub(crate) fn misused(self) -> String {
+        assert!(self.code == Some(2) && self.stderr.starts_with("error: "), "{self:?}");
+        self.stderr
+    }
 }
 
 /// A running server, killed on drop.

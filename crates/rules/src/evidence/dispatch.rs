@@ -174,7 +174,10 @@ impl Transaction<'_> {
                 .report_of(&job)?
                 .and_then(|report| Some(Blocker::Snoozed(report.lines.back()?.text.clone()))),
             Some(job) if job.delivery.state == DeliveryState::Delayed => {
-                self.error_of_awaited_step(&job)?.map(Blocker::StepRetry)
+                let is_retrying =
+                    job.delivery.failure_count > 0 && job.row.suspension(&job.delivery).is_none();
+                let breaker = self.breaker_holding(&job)?.filter(|_| is_retrying).map(Blocker::Breaker);
+                breaker.or(self.error_of_awaited_step(&job)?.map(Blocker::StepRetry))
             }
             Some(job) => {
                 let holder = self.core.jobs.holders.worker_of(job.delivery.sequence);

@@ -203,10 +203,11 @@ impl Transaction<'_> {
         if fetch.ignore_start && job.is_fifo() && !self.is_first_of_key(&job)? {
             return Ok(None);
         }
-        let leased = self.leased(&job, fetch);
+        let mut leased = self.leased(&job, fetch);
         if queue.is_gated() && self.stops_at_gate(&job, &leased)? {
             return Ok(None);
         }
+        self.note_cost(&job, &mut leased);
         if self.save(Some(&job), Some(&leased))?.is_some() {
             if why.is_none() {
                 *why = Some(self.why_key_is_busy(&job)?);

@@ -209,7 +209,7 @@ impl Transaction<'_> {
         (job, payload)
     }
 
-    /// Builds a job with the payload, priority, key, group, cost and trace context of `source`, and the settings of `queue`.
+    /// Builds a job with the payload, priority, key, group and trace context of `source`, and the settings of `queue`.
     pub(super) fn draft_copy(&mut self, queue: &Arc<JobQueueRow>, source: &Job) -> (Job, Payload) {
         let mut job = self.fresh(queue);
         let DeliveryRow { sequence, priority, chunks, size_bytes, .. } = source.delivery;
@@ -217,7 +217,6 @@ impl Transaction<'_> {
         job.delivery.chunks = chunks;
         job.delivery.size_bytes = size_bytes;
         job.configure_as(source.row.task.clone(), source.has_own_priority());
-        job.keep_cost_of(source);
         self.start(&mut job, self.now);
         let row = job.edit();
         row.key = source.row.key.clone();

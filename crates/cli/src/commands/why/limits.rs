@@ -24,7 +24,14 @@ impl<'a> Names<'a> {
         let held_group = status.held_groups.iter().map(|held| held.id.as_str()).find(|id| {
             status.why.reason != "group_held" || status.why.detail.contains(&format!("group {id} is held"))
         });
+        let mut open = status.breakers.iter().filter(|own| own.state == BreakerState::Open);
+        let is_meant = |id: &str| {
+            status.why.reason != "breaker_open"
+                || status.why.detail.contains(&format!("group {id} has been open"))
+        };
+        let breaker = open.find(|own| own.group_id.as_deref().is_none_or(is_meant));
         Self {
+            failing_group: breaker.and_then(|own| own.group_id.as_deref()),
             limit: found.spec.limit.as_ref().map(|name| environment + name),
             held_group,
             ..Self::default()

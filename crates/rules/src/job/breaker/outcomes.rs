@@ -50,10 +50,12 @@ impl Transaction<'_> {
     /// Counts a completion, or the success of a step that had failed.
     pub(in crate::job) fn count_success(&mut self, job: &Job) {
         let (group, now) = (job.breaker_group(), self.now);
-        if job.state() == JobState::Active
-            && self.breakers(&job.queue).awaits_success(group)
-            && !self.is_failure_handler(job)
-        {
+        if job.state() != JobState::Active || !self.breakers(&job.queue).awaits_success(group) {
+            return;
+        }
+        if self.is_failure_handler(job) {
+            self.edit_breakers(&job.queue).return_probe(group, now);
+        } else {
             self.edit_breakers(&job.queue).count_success(group, job.delivery.leased_at, now);
         }
     }

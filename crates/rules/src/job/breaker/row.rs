@@ -234,6 +234,15 @@ impl Breakers {
         }
     }
 
+    /// Lets the next probe start at once, because a job that says nothing about the outage has taken the last.
+    pub(super) fn return_probe(&mut self, group: Option<&str>, now: Timestamp) {
+        for breaker in self.tripped.iter_mut().filter(|breaker| breaker.covers(group)) {
+            if let Phase::Open { probe_at, .. } = &mut breaker.phase {
+                *probe_at = now;
+            }
+        }
+    }
+
     /// Returns the digest of the step whose success in any job counts, because that job may not end for days.
     pub(super) fn awaited_step(&self, group: Option<&str>, now: Timestamp) -> Option<u32> {
         self.open_for(group, now).map_or(self.failed_step, |breaker| breaker.step)

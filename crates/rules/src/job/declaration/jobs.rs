@@ -103,7 +103,7 @@ impl Job {
         self.row.own.contains(Setting::Priority) || !self.knows_own_options() && self.delivery.priority != 0
     }
 
-    /// Gives a copy the cost that the sender gave to its source.
+    /// Gives a copy the cost that the sender gave to its source. A notification does other work, so it has its own cost.
     pub(in crate::job) fn keep_cost_of(&mut self, source: &Self) {
         if source.row.own.contains(Setting::Cost) {
             self.edit().settings.cost = source.row.settings.cost;

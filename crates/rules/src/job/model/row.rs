@@ -10,8 +10,8 @@ use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::job::declaration::{Declaration, Pass, SettingSet};
 use crate::job::model::settings::SparseSettings;
 use crate::job::{
-    Aside, BatchPlace, Breakers, Caller, CircuitBreaker, Dedup, FlowPlace, JobGroup, JobId, JobIdentity,
-    JobSettings, Journal, Policy, RateLimit, Resumption, SentAs, Span, Stream,
+    Aside, BatchPlace, Breakers, Caller, CircuitBreaker, CountedStart, Dedup, FlowPlace, JobGroup, JobId,
+    JobIdentity, JobSettings, Journal, Policy, RateLimit, Resumption, SentAs, Span, Stream,
 };
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
@@ -236,6 +236,9 @@ pub struct JobRow {
     /// The round of its queue's [`Breakers`] in which it first failed.
     #[serde(skip_serializing_if = "is_default")]
     pub failed_round: Option<u64>,
+    /// What its last lease added to a named limit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub counted: Option<Box<CountedStart>>,
     /// Why a fetch has set it aside. This applies only while it is due.
     #[serde(skip_serializing_if = "is_default")]
     pub aside: Option<Aside>,

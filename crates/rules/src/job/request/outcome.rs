@@ -299,8 +299,19 @@ pub enum JobWhy {
     KeysBusy,
     /// This named limit is held until this time.
     LimitHeld(Box<str>, Timestamp),
-    /// This named limit, or its window for this group, has no room for the next job, or keeps it for another queue.
-    LimitReached(Box<str>, LimitSettings, Option<Box<str>>),
+    /// A named limit has no room for the next job, or keeps it for another queue.
+    LimitReached {
+        /// Its name.
+        limit: Box<str>,
+        /// Its settings.
+        settings: LimitSettings,
+        /// The group whose window is full, if it is per group.
+        group: Option<Box<str>>,
+        /// The cost in that window.
+        used: u64,
+        /// The cost of the job.
+        cost: u64,
+    },
     /// The queue has reached the limit on its starts, the oldest of which leaves the window at this time.
     RateLimited(RateLimit, Timestamp),
     /// The worker with this name still runs the handler of this aborted job, which keeps its place.

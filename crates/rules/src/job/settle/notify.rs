@@ -31,6 +31,7 @@ impl Transaction<'_> {
         let (mut copy, payload) = self.draft_copy(queue, job);
         self.mark_as_copy(job, &mut copy, state, None, output);
         if state.is_none() {
+            copy.keep_cost_of(job);
             copy.edit().batch = job.row.batch_place().map(Box::new);
             copy.edit().caller.clone_from(&job.row.caller);
             self.copy_history(job, &mut copy)?;
@@ -72,7 +73,6 @@ impl Transaction<'_> {
             .then(|| format!("on_failure/{}/{}", job.delivery.entered, job.row.failures_sent).into());
         copy.delivery.priority = 0;
         copy.configure_as(task.or_else(|| job.row.task.clone()), false);
-        copy.keep_cost_of(job);
         self.start(&mut copy, self.now);
         self.mark_as_copy(job, &mut copy, Some(state), reason, error);
         self.admit_copy(copy, &payload)

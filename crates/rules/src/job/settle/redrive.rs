@@ -75,6 +75,7 @@ impl Transaction<'_> {
         keep_blocked: bool,
     ) -> Step<Redriven> {
         let (mut copy, payload) = self.draft_copy(destination, job);
+        copy.keep_cost_of(job);
         self.copy_history(job, &mut copy)?;
         self.inherit_journal(job, &mut copy)?;
         self.inherit_stream(job, &mut copy)?;

@@ -77,8 +77,8 @@ fn notes(health: &Health) -> Vec<String> {
         .chain(stuck)
         .chain(copies)
         .chain(losses)
-        .chain(limits::notes(health))
         .chain(health.last_failure.iter().map(failure_note))
+        .chain(limits::notes(health))
         .collect()
 }
 

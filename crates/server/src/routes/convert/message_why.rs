@@ -124,6 +124,9 @@ impl Located {
         if let Some(blocker) = trail.blocker.as_deref().filter(|own| !matches!(own, Blocker::Snoozed(_))) {
             return match blocker {
                 Blocker::Batch(_) | Blocker::Parent(..) => ("blocked", waits_for(blocker)),
+                Blocker::Breaker(view) if row.state == DeliveryState::Delayed => {
+                    ("retrying", format!("is due for a retry at {due}, but {}", limits::breaker(view).detail))
+                }
                 Blocker::Breaker(view) => held_back(row, &limits::breaker(view)),
                 Blocker::Limited(cause) => {
                     held_back(row, &limits::cause(cause).unwrap_or_else(|| why(&self.health)))

@@ -187,6 +187,12 @@ async fn one_tenant_is_held_alone_and_several_hold_the_queue() {
 }
 
 #[tokio::test]
+async fn why_names_it_for_a_job_that_waits_for_its_retry() {
+    let jobs = opened(json!({ "retry_delay": "1h" }), 2).await;
+    jobs.assert_explained(&jobs.all("q").await[0]["id"], "the circuit breaker has been open").await;
+}
+
+#[tokio::test]
 async fn probes_keep_the_order_of_fifo_keys() {
     for group in [Value::Null, json!({ "id": "tenant" })] {
         let jobs = guarded(json!({ "policy": "key_strict_fifo" })).await;
@@ -283,7 +289,7 @@ async fn the_handler_of_a_failure_in_the_same_queue_is_no_success() {
     let handler = probe(&jobs).await;
     assert_eq!(handler["data"]["task"], "t.failed");
     complete(&jobs, &handler).await;
-    assert!(fail(&jobs, &probe(&jobs).await).await);
+    assert_eq!(fail_next(&jobs, 9).await, [true], "the next probe starts at once");
 }
 
 #[tokio::test]

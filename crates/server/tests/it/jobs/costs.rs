@@ -63,20 +63,20 @@ async fn a_cost_above_the_maximum_is_refused_on_every_path_and_stores_nothing() 
 }
 
 #[tokio::test]
-async fn copies_keep_the_senders_cost() {
+async fn dead_letters_keep_the_senders_cost_and_notifications_have_their_own() {
     let jobs = Jobs::sharing(json!({ "cost": 2 }), false).await;
-    let links = ["dead_letter", "on_complete", "on_failure"];
+    let links = [("dead_letter", 7), ("on_complete", 1), ("on_failure", 1)];
     let mut job = json!({ "data": 0, "cost": 7, "retry_limit": 0 });
-    for link in links {
-        jobs.create(link, json!({})).await;
+    for (link, _) in links {
+        jobs.create(link, json!({ "cost": 1 })).await;
         job[link] = json!(link);
     }
     let id = jobs.send(job).await;
     jobs.fetch().await;
     assert!(jobs.settle("fail", &id).await);
     let jobs = jobs.restart(101).await;
-    for link in links {
-        assert_eq!(field(&jobs.all(link).await, "cost"), json!([7]), "{link}");
+    for (link, cost) in links {
+        assert_eq!(field(&jobs.all(link).await, "cost"), json!([cost]), "{link}");
     }
     jobs.call_on("dead_letter", "redrive", json!({})).await.ok();
     jobs.apply(json!({ "options": { "cost": 3 } })).await;

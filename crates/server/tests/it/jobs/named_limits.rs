@@ -65,7 +65,7 @@ async fn queues_share_a_window_that_survives_restarts_and_changes() {
 
     let jobs = jobs.restart(49).await;
     assert_eq!(jobs.fetch().await, json!([]));
-    jobs.assert_held_back(&id, "limit_reached", "the limit model of 10 per 100s").await;
+    jobs.assert_held_back(&id, "limit_reached", "the limit model of 10 per 100s has used 7").await;
     let expected = json!({
         "name": "model", "max": 10, "per": "100s", "per_group": false, "count_resumes": true,
         "queues": ["q", "r"], "used": 7,
@@ -76,6 +76,30 @@ async fn queues_share_a_window_that_survives_restarts_and_changes() {
     assert_eq!(jobs.fetch().await, json!([2]));
     jobs.pass(2).await;
     assert_eq!(jobs.fetch().await, json!([3]));
+}
+
+#[tokio::test]
+async fn an_abandoned_fetch_returns_the_cost_that_it_took_and_no_other() {
+    for per_group in [false, true] {
+        let jobs = Jobs::sharing(json!({}), per_group).await;
+        let job = |cost: u32| json!({ "data": cost, "cost": cost, "group": { "id": "a" } });
+        jobs.operate(json!({ "limit": null })).await;
+        jobs.send(job(1)).await;
+        jobs.fetch_as(1, 1, 1).await.ok();
+        jobs.operate(json!({ "limit": "model" })).await;
+        assert_eq!(jobs.start_in_r(&[job(3)]).await, json!([3]));
+        jobs.send(job(7)).await;
+        jobs.fetch_as(1, 2, 1).await.ok();
+        assert_eq!(jobs.start_in_r(&[job(6)]).await, json!([]));
+
+        let jobs = jobs.restart(10).await;
+        assert_eq!(jobs.abandon(1, json!([1, 2])).await, 2);
+        jobs.pass(0).await;
+        assert_eq!(jobs.model().await["used"], 3);
+        assert_eq!(jobs.start_in_r(&[]).await, json!([6]));
+        jobs.pass(92).await;
+        assert_eq!(jobs.model().await["used"], 6);
+    }
 }
 
 #[tokio::test]

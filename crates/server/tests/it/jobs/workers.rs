@@ -44,7 +44,7 @@ impl Jobs {
             .await
     }
 
-    async fn abandon(&self, id: u32, numbers: Value) -> Value {
+    pub(super) async fn abandon(&self, id: u32, numbers: Value) -> Value {
         let body = json!({ "worker_id": worker(id)["id"], "fetch_numbers": numbers });
         self.server.post("/v1/workers:abandon", body).await.ok()["released_count"].clone()
     }

@@ -6,6 +6,7 @@ mod costs;
 mod explain;
 mod gate;
 mod manage;
+mod refund;
 pub(crate) mod turns;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub(in crate::job) use self::costs::{check_cost, unknown_limit};
+pub use self::refund::CountedStart;
 use super::NO_GROUP;
 use super::window::Window;
 use crate::apply::{Step, Stop};

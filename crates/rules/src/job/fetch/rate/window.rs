@@ -21,6 +21,15 @@ pub(super) struct Window {
     pub(super) per: Option<Span>,
 }
 
+impl Window {
+    /// Returns the time under which a start is counted. It is rounded up by at most 1% of the window, so that starts share
+    /// their entries and timers.
+    pub(super) fn time_of_start(&self, now: Timestamp) -> Timestamp {
+        let step = Span(self.per.unwrap_or_default().0 / 100).duration().min(ROUNDING_MAX);
+        now.floor(step).plus(step)
+    }
+}
+
 /// An entry whose key ends with a time and a group.
 pub(super) struct Timed {
     pub(super) key: JobKey,
@@ -53,9 +62,7 @@ impl Transaction<'_> {
     /// Counts a start whose cost is above zero. Returns when it leaves the window.
     pub(super) fn add_start(&mut self, window: &Window, group: &str, cost: u64) -> Step<Timestamp> {
         let per = window.per.unwrap_or_default();
-        // The time is rounded up by at most 1% of the window, so that starts share their entries and timers.
-        let step = Span(per.0 / 100).duration().min(ROUNDING_MAX);
-        let at = self.now.floor(step).plus(step);
+        let at = window.time_of_start(self.now);
         // Reading past the last start caches the absence of later ones. A lookup alone could miss on every attempt,
         // because its key moves with the time.
         let (now, end) = (window.starts.timed(at), window.starts.end());

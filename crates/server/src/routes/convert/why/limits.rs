@@ -33,9 +33,14 @@ pub(crate) fn cause(why: &JobWhy) -> Option<Why> {
             .until(Some(*until), "its jobs start again"),
         JobWhy::LimitHeld(limit, until) => because("limit_held", format!("the limit {limit} is held"))
             .until(Some(*until), "jobs start again"),
-        JobWhy::LimitReached(limit, LimitSettings { max, per, .. }, group) => {
+        JobWhy::LimitReached { limit, settings: LimitSettings { max, per, .. }, group, used, cost } => {
             let rate = format!("{max} per {}{}", show(per.duration()), for_group(group.as_deref()));
-            because("limit_reached", format!("the limit {limit} of {rate} has no room for the next job"))
+            let rest = if used + cost > *max {
+                format!("has no room for the next job, which costs {cost}")
+            } else {
+                "keeps the rest for a job that is ahead".to_owned()
+            };
+            because("limit_reached", format!("the limit {limit} of {rate} has used {used}, and {rest}"))
         }
         _ => return None,
     })

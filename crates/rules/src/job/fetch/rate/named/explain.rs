@@ -44,9 +44,14 @@ impl Transaction<'_> {
         let reserved =
             claims.map(|(claimant, claim)| turns.reserved(limit.number, group, Some(claimant), &claim)).min();
         let room = self.limit_room(&limit, group)?.saturating_sub(reserved.unwrap_or_default());
-        let group = (group != NO_GROUP).then(|| group.into());
-        Ok((limit.cost_of(job) > room)
-            .then(|| JobWhy::LimitReached(limit.name.clone(), limit.settings, group)))
+        let (used, cost) = (self.used(&limit, group)?, limit.cost_of(job));
+        Ok((cost > room).then(|| JobWhy::LimitReached {
+            limit: limit.name.clone(),
+            settings: limit.settings,
+            group: (group != NO_GROUP).then(|| group.into()),
+            used,
+            cost,
+        }))
     }
 
     /// Returns the same for a queue, unless it has a job that they allow.
@@ -58,7 +63,7 @@ impl Transaction<'_> {
         let aside = self.first_aside(queue).and_then(|job| self.load_all(job));
         for job in self.first_ready_jobs(queue, HEADS_EXPLAINED)?.into_iter().chain(aside?) {
             match self.job_gate_why(queue, &job)? {
-                Some(why @ JobWhy::LimitReached(_, settings, _)) if !settings.per_group => {
+                Some(why @ JobWhy::LimitReached { settings, .. }) if !settings.per_group => {
                     return Ok(Some(why));
                 }
                 Some(why) => _ = first.get_or_insert(why),
