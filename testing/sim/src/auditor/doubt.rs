@@ -82,9 +82,7 @@ impl<'a> Doubt<'a> {
                 self.messages.insert((None, wanted.message));
             }
             Command::FinishUpload(finish) => self.sends.push(&finish.send),
-            Command::LeaseMessage(lease) if !lease.reading.look => {
-                self.note_taken(lease, since, auditor);
-            }
+            Command::LeaseMessage(lease) if !lease.reading.look => self.note_taken(lease, since, auditor),
             Command::MoveMessages(moves) => self.replayed_or_moved.extend(&moves.messages),
             Command::Revive(revive) => self.replayed_or_moved.extend(&revive.messages),
             Command::Send(send) => self.sends.push(send),

@@ -4,7 +4,7 @@ use millpond_sim::run_calls;
 
 use crate::driven::{assert_replays, assert_seeds_pass};
 
-const SEEDS_BY_DEFAULT: u64 = 16;
+const SEEDS_BY_DEFAULT: u64 = 20;
 
 const EVENTS: &[&str] = &[
     "SQL settlements",

@@ -21,6 +21,7 @@ const EVENTS: &[&str] = &[
     "full windows of groups",
     "probes",
     "refunded attempts",
+    "refunded costs",
     "refunded timeouts",
     "refunded tries",
     "refused costs",

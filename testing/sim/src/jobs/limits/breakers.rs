@@ -62,10 +62,11 @@ impl<'a> Commit<'a> {
     fn failure_of(&self, was: &'a Job) -> Option<Failure<'a>> {
         let job = self.after.jobs.get(&was.order())?;
         if job.lease() != was.lease() {
-            // The server revokes a lease whose response was lost.
+            // The server revokes a lease whose response was lost, and cancels the child of a caller that has ended.
             let [old, new] =
                 [self.before, self.after].map(|own| own.counters(was.delivery.queue).total_undone);
-            if new > old && job.delivery.failure_count == was.delivery.failure_count {
+            let is_withdrawn = new > old || job.state() == JobState::Cancelled;
+            if is_withdrawn && job.delivery.failure_count == was.delivery.failure_count {
                 return None;
             }
             let action = self.action_on(was);

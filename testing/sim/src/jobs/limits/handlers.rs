@@ -4,7 +4,8 @@ use millpond_rules::job::{
     AfterFailure, JobAction, JobTarget, NewCall, NewStep, Span, StepAction, StepKind, StepRow, StepState,
     StepStored,
 };
-use millpond_rules::{JobCommand, JobOutcome};
+use millpond_rules::queue::LeaseRef;
+use millpond_rules::{Command, JobCommand, JobOutcome};
 
 use super::{FAIR, World};
 use crate::auditor::Verdict;
@@ -63,15 +64,23 @@ impl World {
         self.stored.jobs.values().filter(|job| job.lease().is_some()).cloned().collect()
     }
 
-    /// Advances or snoozes an active job, or sends more.
+    /// Advances or snoozes an active job, revokes its lease, or sends more.
     pub(super) fn work(&mut self) -> Verdict {
         match self.random.pick(&self.active_jobs()) {
             None => self.send_jobs(),
             Some(job) if self.random.chance(50) => {
                 self.settle(job, JobAction::Release, |target| target.delay = Some(Span(500)))
             }
+            Some(job) if self.random.chance(50) => self.revoke(job),
             Some(job) => self.advance(job),
         }
+    }
+
+    fn revoke(&mut self, job: &Job) -> Verdict {
+        let row = &job.delivery;
+        let lease =
+            LeaseRef { delivery: row.sequence, message: row.message_id(), generation: row.lease_generation };
+        self.send(&Command::Undo(vec![lease])).map(drop)
     }
 
     /// Makes the next request of an active job's handler.

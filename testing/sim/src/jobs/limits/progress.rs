@@ -106,6 +106,8 @@ impl World {
         let queue = self.random.one_of(&QUEUES);
         self.stop_workers(&[queue]);
         (0..CLAIM_TICKS).try_for_each(|_| self.tick())?;
+        let held = self.random.one_of(&QUEUES);
+        self.hold(held)?;
         self.send_jobs()?;
         let mut waits = Waits::default();
         for _ in 0..3 * STALL_TICKS {

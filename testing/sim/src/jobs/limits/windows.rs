@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use millpond_rules::JobCommand;
-use millpond_rules::job::LimitSettings;
+use millpond_rules::id::{LeaseGeneration, Sequence};
+use millpond_rules::job::{JobState, LimitSettings};
 use millpond_rules::time::Timestamp;
 
 use super::{Commit, LIMITS};
@@ -13,6 +14,7 @@ use crate::jobs::stored::Job;
 
 #[derive(Debug)]
 struct Start {
+    lease: (Sequence, LeaseGeneration),
     at: Timestamp,
     window: Option<Box<str>>,
     cost: u64,
@@ -24,6 +26,19 @@ pub(super) struct Windows(BTreeMap<&'static str, Vec<Start>>);
 
 pub(super) fn window_of(job: &Job, limit: LimitSettings) -> Option<Box<str>> {
     job.group().filter(|_| limit.per_group).map(Box::from)
+}
+
+fn lease_of(job: &Job) -> (Sequence, LeaseGeneration) {
+    (job.order(), job.delivery.lease_generation)
+}
+
+/// Returns whether a commit has revoked the lease of an active job, which then never started.
+fn is_revoked(commit: &Commit<'_>, was: &Job) -> bool {
+    let [old, new] = [commit.before, commit.after].map(|own| own.counters(was.delivery.queue).total_undone);
+    let is_released =
+        |job: &Job| job.lease() != was.lease() && job.delivery.failure_count == was.delivery.failure_count;
+    let job = commit.after.jobs.get(&was.order());
+    new > old && job.is_some_and(|job| job.state() != JobState::Completed && is_released(job))
 }
 
 fn is_resumed(commit: &Commit<'_>, job: &Job) -> bool {
@@ -45,10 +60,15 @@ impl Windows {
     /// A start in the commit that changes a limit may have followed its old or its new settings.
     pub(super) fn check_commit(&mut self, commit: &Commit<'_>, driver: &mut Driver) -> Verdict {
         let now = commit.after.now();
+        let active = commit.before.jobs.values().filter(|job| job.lease().is_some());
+        let revoked: Vec<_> = active.filter(|was| is_revoked(commit, was)).map(lease_of).collect();
         for name in LIMITS {
             let Some((old, new)) = commit.before.limit(name).zip(commit.after.limit(name)) else { continue };
             let starts = self.0.entry(name).or_default();
             starts.retain(|start| now.since(start.at) <= old.per.min(new.per).duration());
+            for _ in starts.extract_if(.., |start| revoked.contains(&start.lease)) {
+                driver.note("refunded costs");
+            }
             if old.max != new.max && !starts.is_empty() {
                 driver.note("changed maximums");
             }
@@ -60,7 +80,8 @@ impl Windows {
                     driver.note("free resumes");
                     continue;
                 }
-                let start = Start { at: now, window: window_of(job, new), cost: job.cost() };
+                let start =
+                    Start { lease: lease_of(job), at: now, window: window_of(job, new), cost: job.cost() };
                 self.0.entry(name).or_default().push(start);
                 let used = self.used(name, new, job, now);
                 demand!(
