@@ -191,25 +191,12 @@ fn refusal_advice(code: &ErrorCode) -> &'static str {
             "use a key with that access; an admin creates one with `millpond key create`"
         }
         ErrorCode::EventConflict => "give the new event its own --id",
-        ErrorCode::EventNotFound => "use the UID (evt_…) that `millpond event list` shows",
-        ErrorCode::KeyNotFound => "list keys with `millpond key list`",
-        ErrorCode::LimitNotFound => {
-            "list limits with `millpond limit list`, or create one with `millpond limit set`"
-        }
         ErrorCode::RateLimited => "slow down, or use a key with a higher --rate-limit",
         ErrorCode::SubscriptionAlreadyExists => "change it with `millpond subscription update`",
-        ErrorCode::SubscriptionNotFound => "list subscriptions with `millpond subscription list`",
-        ErrorCode::DeploymentNotFound => "list deployments with `millpond deployment list`",
-        ErrorCode::EnvironmentNotFound => {
-            "list environments with `millpond environment list`, and check --environment or MILLPOND_ENVIRONMENT"
-        }
         ErrorCode::EtagMismatch => {
             "review the current state, for example with `millpond queue show`, and retry with its etag"
         }
         ErrorCode::GroupAlreadyExists => "use the existing group, or delete it first to reset its position",
-        ErrorCode::GroupNotFound => {
-            "list groups with `millpond group list --topic TOPIC`; the first lease creates a group"
-        }
         ErrorCode::HostNotAllowed => "use the server's own address, or start it with --allow-host",
         ErrorCode::IdempotencyKeyReused => {
             "use another --idempotency-key, or repeat the original request exactly"
@@ -217,32 +204,19 @@ fn refusal_advice(code: &ErrorCode) -> &'static str {
         ErrorCode::InvalidField | ErrorCode::MissingField | ErrorCode::UnknownField => {
             "fix the field; see docs/reference/queues.md, or topics.md, events.md, triggers.md or access.md beside it"
         }
-        ErrorCode::MessageNotFound => {
-            "check the queue and ID; the message may have been acked or deleted, or have expired"
-        }
         ErrorCode::OutcomeUnknown => "check whether the request took effect before retrying",
         ErrorCode::PayloadTooLarge => {
             "send a smaller batch, or store the payload elsewhere and send a reference"
         }
         ErrorCode::QueueAlreadyExists => "change it with `millpond queue update`",
-        ErrorCode::QueueNotFound => {
-            "list queues with `millpond queue list`, create one with `millpond queue create QUEUE`, or select another --environment"
-        }
         ErrorCode::ServerOverloaded | ErrorCode::ShuttingDown | ErrorCode::StorageUnavailable => {
             "try again in a moment"
         }
         ErrorCode::TopicAlreadyExists => "change it with `millpond topic update`",
-        ErrorCode::TopicNotFound => {
-            "list topics with `millpond topic list`, or create one with `millpond topic create TOPIC`"
-        }
         ErrorCode::TargetNotAllowed => "use a loopback target, or start the server with --push-allow NETWORK",
         ErrorCode::TriggerAlreadyExists => "delete it first, or choose another id",
         ErrorCode::TriggerLimit => "remove deployments that are no longer used, or use a `*` for many topics",
-        ErrorCode::TriggerNotFound => {
-            "list triggers with `millpond trigger list`, or create one with `millpond trigger create`"
-        }
         ErrorCode::TriggerOverlaps => "use another group, or topics that do not overlap",
-        ErrorCode::VersionNotFound => LIST_VERSIONS,
         ErrorCode::QueueOpsCap => "wait until 00:00 UTC, or raise the cap with `millpond app cap COUNT`",
         ErrorCode::RegionLoop | ErrorCode::RegionNotFound => "list the regions with `millpond servers`",
         ErrorCode::RegionUnavailable => "repeat the command when the region is up; see `millpond servers`",
@@ -250,6 +224,39 @@ fn refusal_advice(code: &ErrorCode) -> &'static str {
         ErrorCode::StorageFull => {
             "purge finished jobs or dead letters, or add disk space; reads and deletions still work"
         }
+        _ => not_found_advice(code),
+    }
+}
+
+/// Returns how to find a missing resource; empty for other codes.
+fn not_found_advice(code: &ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::EventNotFound => "use the UID (evt_…) that `millpond event list` shows",
+        ErrorCode::KeyNotFound => "list keys with `millpond key list`",
+        ErrorCode::LimitNotFound => {
+            "list limits with `millpond limit list`, or create one with `millpond limit set`"
+        }
+        ErrorCode::SubscriptionNotFound => "list subscriptions with `millpond subscription list`",
+        ErrorCode::DeploymentNotFound => "list deployments with `millpond deployment list`",
+        ErrorCode::EnvironmentNotFound => {
+            "list environments with `millpond environment list`, and check --environment or MILLPOND_ENVIRONMENT"
+        }
+        ErrorCode::GroupNotFound => {
+            "list groups with `millpond group list --topic TOPIC`; the first lease creates a group"
+        }
+        ErrorCode::MessageNotFound => {
+            "check the queue and ID; the message may have been acked or deleted, or have expired"
+        }
+        ErrorCode::QueueNotFound => {
+            "list queues with `millpond queue list`, create one with `millpond queue create QUEUE`, or select another --environment"
+        }
+        ErrorCode::TopicNotFound => {
+            "list topics with `millpond topic list`, or create one with `millpond topic create TOPIC`"
+        }
+        ErrorCode::TriggerNotFound => {
+            "list triggers with `millpond trigger list`, or create one with `millpond trigger create`"
+        }
+        ErrorCode::VersionNotFound => LIST_VERSIONS,
         _ => "",
     }
 }
