@@ -10,7 +10,7 @@ export type UncheckedInput = any
 
 export interface CostOptions {
   /** The limit that the task shares with others, from `Millpond.limit`, or its name. Default: none. */
-  limit?: { name: string; options: { max: number } } | string | null
+  limit?: { name: string; options: { max: number } | undefined } | string | null
   /**
    * Returns what a job uses of `limit`, which is rounded up. The sender calls it with the input as the handler will
    * receive it, unless the send has its own `cost`. Default: `defaultCost`.

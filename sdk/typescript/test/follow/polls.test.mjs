@@ -65,11 +65,11 @@ test('the polls of viewers that arrive one by one are merged, and end with the c
 })
 
 test('a request that is refused for one job fails only its viewer', async (t) => {
-  const { task } = await start(t, ({ id }) => (id === 'c' ? 403 : RESULT))
+  const { task } = await start(t, ({ id }) => (id === 'c' ? 400 : RESULT))
   const outcomes = await Promise.allSettled([...'abcd'].map((id) => collect(task.job(id).events())))
   assert.deepEqual(
     outcomes.map(({ value, reason }) => value?.length ?? reason.status),
-    [1, 1, 403, 1]
+    [1, 1, 400, 1]
   )
 })
 
