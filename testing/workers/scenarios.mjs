@@ -201,8 +201,17 @@ const REFUSED_COMPLETION = [['quickenHeartbeats'], ...running(), ['refuseAll', '
 const PROXY_RULES = [
   {
     name: 'a worker keeps working and can stop behind a proxy that refuses every abandon request',
-    script: [...IDLE, ['refuseAll', 'abandon', 403], ['refuse', 'fetch', [502]], ...runsToCompletion('a')],
-    jobs: { a: COMPLETED }
+    // Until a worker has seen a queue's leases, a short stall makes it abandon a fetch, whose job would be lost here.
+    script: [
+      ...IDLE,
+      ...runsToCompletion('first'),
+      ['untilState', 'first', 'completed'],
+      ['untilWaiting'],
+      ['refuseAll', 'abandon', 403],
+      ['refuse', 'fetch', [502]],
+      ...runsToCompletion('a')
+    ],
+    jobs: { first: COMPLETED, a: COMPLETED }
   },
   {
     name: 'a completion that a proxy always refuses is given up, so that a stop can end',
