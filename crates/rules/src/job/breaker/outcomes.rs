@@ -35,9 +35,8 @@ impl Transaction<'_> {
         if output != Some(HEARTBEAT_MISSED) {
             self.count_failure(job, output);
         }
-        self.is_breaker_open(job)
-            && (!job.runs_once() || planted!(BreakerRerunsSingleAttempt))
-            && !planted!(OpenBreakerUsesRetry)
+        let may_run_again = !job.runs_once() || planted!(BreakerRerunsSingleAttempt);
+        self.is_breaker_open(job) && may_run_again && !planted!(OpenBreakerUsesRetry)
     }
 
     /// The same for a try of a step. If it is refunded, returns the shortest delay of the next try: without one, the
