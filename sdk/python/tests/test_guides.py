@@ -14,6 +14,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 from urllib.error import HTTPError
 
+import psycopg
 import pytest
 from support import WAIT, SecuredServer, blocks, eventually
 
@@ -37,12 +38,13 @@ PAGES = [
     "report-progress",
     "follow-a-job",
     "report-errors-and-log",
+    "run-cpu-heavy-work",
 ]
 
 
-def test_the_job_recipes(server, app, worker, monkeypatch):
+def write_examples(pages):
     tasks = program = ""
-    for page in PAGES:
+    for page in pages:
         examples = blocks(f"docs/guides/{page}.md")
         assert examples, page
         for block in examples:
@@ -52,20 +54,55 @@ def test_the_job_recipes(server, app, worker, monkeypatch):
                 program += block
     Path("tasks.py").write_text(tasks)
     Path("program.py").write_text(program)
-    monkeypatch.setenv("MILLPOND_URL", server.url)
-    worker("--concurrency", "8")
 
+
+def check_program():
     printed = subprocess.check_output([sys.executable, "program.py"], text=True, timeout=WAIT)
-    assert printed.splitlines() == re.findall(r"print\(.*  # (.*)", program)
+    assert printed.splitlines() == re.findall(r"print\(.*  # (.*)", Path("program.py").read_text())
+
+
+def test_the_job_recipes(server, app, worker, monkeypatch):
+    write_examples(PAGES)
+    monkeypatch.setenv("MILLPOND_URL", server.url)
+    # The test fetches from `orders` itself.
+    queues = {"default", *re.findall(r'queue="(\w+)"', Path("tasks.py").read_text())} - {"orders"}
+    worker("--concurrency", "8", "--queues", ",".join(queues))
+    check_program()
 
     video = app.job_queue("videos").send({"task": "tasks.encode", "args": ["cat.mp4"]})
     assert video.result(WAIT) == "encoded cat.mp4"
-    assert [job.data for job in app.job_queue("syncs").find_jobs()] == [{"account": 7}, {"revision": 2}]
+    assert [job.data["args"] for job in app.job_queue("syncs").find_jobs()] == [[1], [2]]
     assert [job.data["args"] for job in app.job_queue("cleanups").find_jobs(states=["deferred"])] == [[7]]
     assert len(eventually(app.schedules)) == 1
-    assert [job.data for job in app.job_queue("orders").fetch(2)] == ["charge"]
+    assert [job.data["args"] for job in app.job_queue("orders").fetch(2)] == [["charge"]]
     emails = app.job_queue("emails").get().raw["spec"]
     assert (emails["rate_limit"]["max"], emails["group_rate_limit"]["max"]) == (5, 100)
+
+
+def test_the_transaction_recipe(database, worker, monkeypatch):
+    write_examples(["enqueue-in-a-transaction"])
+    monkeypatch.setenv("DATABASE_URL", database)
+    with psycopg.connect(database, autocommit=True) as connection, Millpond(database=database) as app:
+        connection.execute("create table orders (id integer); create table invoices (id integer)")
+        bill = app.job_queue("bill").send({"task": "tasks.bill", "args": [9]})
+        worker()
+        check_program()
+        bill.result(WAIT)
+        assert connection.execute("select id from orders join invoices using (id)").fetchall() == [(9,)]
+
+
+def test_the_testing_recipe(millpond_server, monkeypatch):
+    write_examples(["run-jobs"])
+    monkeypatch.setitem(sys.modules, "tasks", SimpleNamespace(**runpy.run_path("tasks.py", run_name="tasks")))
+    Path("recipe.py").write_text(blocks("docs/guides/test-your-jobs.md")[0])
+    runpy.run_path("recipe.py")["test_resizes_tomorrow"](millpond_server)
+
+
+def test_the_tracing_recipe(server, monkeypatch):
+    Path("tasks.py").write_text(blocks("docs/guides/run-jobs.md")[0] + blocks("docs/guides/trace-jobs.md")[0])
+    monkeypatch.setenv("MILLPOND_URL", server.url)
+    send = [sys.executable, "-c", "import tasks; tasks.send_email.enqueue('ada@example.com')"]
+    assert '"name": "send emails"' in subprocess.check_output(send, text=True, timeout=WAIT)
 
 
 @pytest.mark.parametrize(("header", "delay"), [("30", 30), (formatdate(1600, usegmt=True), 600), ("0", 1), (None, 1)])

@@ -11,7 +11,7 @@ import { transform } from 'esbuild'
 
 import { Millpond } from '../dist/index.js'
 import { startMock } from './support/mock.mjs'
-import { blocks } from './support/page.mjs'
+import { assertShown, blocks } from './support/page.mjs'
 import { query, startPostgres } from './support/postgres.mjs'
 import { repository, startServer } from './support/server.mjs'
 import { eventually } from './support/wait.mjs'
@@ -52,9 +52,9 @@ async function runProgram(t, page) {
   return exports
 }
 
-async function runCommands(page) {
+function runCommands(page) {
   const script = `millpond() { "$MILLPOND_BINARY" "$@"; }\n${blocks(page, 'sh').join('')}`
-  await promisify(execFile)('sh', ['-euc', script], { timeout })
+  return promisify(execFile)('sh', ['-euc', script], { timeout })
 }
 
 /** Tests a page. `check` asserts what the page does not print, while its workers still run. */
@@ -75,6 +75,7 @@ async function payloads(jobs) {
 
 follow('run-jobs')
 follow('retry-with-backoff')
+follow('report-progress')
 follow('run-a-flow')
 follow('run-a-batch')
 follow('run-steps')
@@ -82,10 +83,14 @@ follow('call-other-tasks')
 follow('follow-a-job')
 follow('serve-many-tenants')
 
+test('diagnose-a-stuck-queue', { timeout }, async () => {
+  const page = read('diagnose-a-stuck-queue')
+  assertShown(blocks(page, 'text')[0], (await runCommands(page)).stdout)
+})
+
 // This page's `sh` block starts a Python worker, which does not exit.
 test('run-cpu-heavy-work', { timeout }, (t) => runProgram(t, read('run-cpu-heavy-work')))
 
-// The CLI's tests run this page's `sh` blocks.
 test('enqueue-in-a-transaction', { timeout }, async (t) => {
   const postgres = await startPostgres()
   try {
@@ -117,7 +122,7 @@ follow('replay-dead-letters', async () => {
 })
 
 follow('prevent-duplicate-jobs', async () => {
-  assert.deepEqual(await payloads(client.jobQueue('syncs').findJobs()), [{ account: 7 }, { revision: 2 }])
+  assert.deepEqual(await payloads(client.jobQueue('syncs').findJobs()), [1, 2])
 })
 
 follow('schedule-jobs', async () => {

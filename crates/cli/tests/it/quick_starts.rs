@@ -1,4 +1,4 @@
-//! Runs the guides in `docs/guides` as a reader would, substituting only ports.
+//! Runs the guides in `docs` as a reader would, substituting only ports.
 //!
 //! A guide's `sh` blocks run in order in one shell. The lines of its `text` blocks must appear in the output in
 //! the same order; one `…` per line matches any text.
@@ -19,7 +19,7 @@ const DATABASE_PORT: &str = "5432";
 const ADDRESS: &str = "127.0.0.1:8410";
 
 fn guide(name: &str) -> String {
-    let path = format!("{}/../../docs/guides/{name}.md", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../docs/{name}.md", env!("CARGO_MANIFEST_DIR"));
     std::fs::read_to_string(path).expect("the guide exists")
 }
 
@@ -74,7 +74,7 @@ fn follow(page: &str) {
 }
 
 fn follow_plain_queue_section(heading: &str) {
-    let page = guide("use-a-plain-queue");
+    let page = guide("messaging/use-a-plain-queue");
     follow(page.split("\n## ").find(|section| section.starts_with(heading)).expect("the section exists"));
 }
 
@@ -134,7 +134,7 @@ fn the_worker_guide_works() {
 
 #[test]
 fn the_diagnosis_guide_works() {
-    follow(&guide("diagnose-a-stuck-queue"));
+    follow(&guide("messaging/diagnose-a-plain-queue"));
 }
 
 #[test]
@@ -149,12 +149,12 @@ fn the_dead_letter_guide_works() {
 
 #[test]
 fn the_topic_guide_works() {
-    follow(&guide("fan-out-with-topics"));
+    follow(&guide("messaging/fan-out-with-topics"));
 }
 
 #[test]
 fn the_subscription_guide_works() {
-    follow(&guide("route-events-to-queues"));
+    follow(&guide("messaging/route-events-to-queues"));
 }
 
 /// Follows a page with a handler, and calls `then` while that still runs.
@@ -173,12 +173,12 @@ fn follow_with_endpoint(name: &str, then: impl FnOnce(&Server)) {
 #[test]
 fn the_push_guide_delivers_and_acks() {
     // The handler prints its line only after its ack has succeeded.
-    follow_with_endpoint("push-to-an-endpoint", |_| {});
+    follow_with_endpoint("guides/push-to-an-endpoint", |_| {});
 }
 
 #[test]
 fn the_batch_guide_acks_one_message_and_retries_the_other() {
-    follow_with_endpoint("push-in-batches", |server| {
+    follow_with_endpoint("guides/push-in-batches", |server| {
         let peek = |state| server.json("peek", &["--topic", "views", "--group", "counter", "--state", state]);
         let retried = eventually("a retry", || peek("delayed").pop().filter(|_| peek("leased").is_empty()));
         assert_eq!(retried["attempts"][0]["error"], "the view has no page");
@@ -189,7 +189,7 @@ fn the_batch_guide_acks_one_message_and_retries_the_other() {
 
 #[test]
 fn the_transaction_guide_delivers_only_the_committed_message() {
-    let page = guide("enqueue-in-a-transaction");
+    let page = guide("messaging/send-in-a-transaction");
     let (sending, _) = page.split_once("\n## Complete in a transaction\n").expect("the section");
     let shown = follow_on_postgres(sending);
     assert_documented_output(sending, &shown);
@@ -201,7 +201,7 @@ fn the_transaction_guide_delivers_only_the_committed_message() {
 
 #[test]
 fn the_transaction_guide_completes_a_message_with_its_result() {
-    let shown = follow_on_postgres(&guide("enqueue-in-a-transaction"));
+    let shown = follow_on_postgres(&guide("messaging/send-in-a-transaction"));
     assert!(shown.contains("post: 1 done, 0 failed, 0 lost"), "{shown}");
     assert!(shown.ends_with(" sale \n------\n    7\n(1 row)\n\n"), "{shown}");
 }
@@ -211,7 +211,7 @@ fn the_transaction_guide_completes_a_message_with_its_result() {
 fn the_embedding_guide_quotes_the_example_program() {
     let unindented = |code: &str| code.lines().map(str::trim).collect::<Vec<_>>().join("\n");
     let program = unindented(include_str!("../../../engine/examples/embed.rs"));
-    for excerpt in blocks(&guide("embed-the-engine"), "rust") {
+    for excerpt in blocks(&guide("guides/embed-the-engine"), "rust") {
         assert!(program.contains(&unindented(excerpt)), "{excerpt}");
     }
 }

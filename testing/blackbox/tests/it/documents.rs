@@ -25,7 +25,7 @@ const JOB_LEASE: &str = r#""'$ID'", "lease_generation": "…""#;
 fn s24_the_documented_commands_work() {
     let mut shell = Shell::new();
     for (document, commands_min) in [
-        ("docs/guides/use-a-plain-queue.md", 8),
+        ("docs/messaging/use-a-plain-queue.md", 8),
         ("docs/guides/use-the-http-api.md", 8),
         ("docs/reference/events.md", 5),
         ("docs/reference/http.md", 4),

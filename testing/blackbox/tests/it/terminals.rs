@@ -131,7 +131,7 @@ fn the_curl_commands_send_lease_and_ack() {
 #[test]
 fn queue_why_matches_the_guide() {
     let (_directory, server, mut terminal) = open();
-    let guide = include_str!("../../../../docs/guides/diagnose-a-stuck-queue.md");
+    let guide = include_str!("../../../../docs/messaging/diagnose-a-plain-queue.md");
     let sessions: Vec<&str> = guide.split("```console\n").skip(1).collect();
     let mut asked = 0;
     for session in sessions {
