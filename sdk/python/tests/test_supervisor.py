@@ -150,6 +150,25 @@ def test_signals_reach_the_handlers_that_the_import_has_installed(tasks, worker,
     assert ran_once(handle) and tasks.pid.enqueue().result(WAIT) == first
 
 
+@pytest.mark.parametrize("concurrency", ["1", "2"])
+def test_an_idle_process_handles_a_signal_that_reaches_another_thread(tasks, worker, concurrency):
+    # The kernel chooses another thread when the main one already has a signal pending.
+    extend_tasks("""
+        import signal, threading
+        signal.signal(signal.SIGHUP, lambda *_: record("handled"))
+
+        def receive():
+            wait("signal")
+            signal.pthread_kill(threading.get_ident(), signal.SIGHUP)
+
+        threading.Thread(target=receive, daemon=True).start()
+    """)
+    worker("--concurrency", concurrency)
+    first = tasks.pid.enqueue().result(WAIT)
+    finish("signal")
+    assert started("handled") == first
+
+
 def test_the_reloader_holds_no_copy_and_forwards_signals_which_a_starting_worker_survives(tasks, worker):
     patch_worker("""
         import os, signal

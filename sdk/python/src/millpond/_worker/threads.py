@@ -9,7 +9,7 @@ import warnings
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
-from queue import SimpleQueue
+from queue import Empty, SimpleQueue
 from types import FrameType
 from typing import Any, Literal, ParamSpec, TypeVar
 
@@ -21,6 +21,10 @@ from .subprocesses import kill_subprocesses
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+# Python runs signal handlers on the main thread, but does not wake it for a signal that reaches another thread or
+# arrives just before a wait. `signal.set_wakeup_fd` would replace the application's, and cannot end a wait on a queue.
+_SIGNAL_CHECK_INTERVAL = 0.5
 
 
 def current_loop() -> asyncio.AbstractEventLoop:
@@ -51,6 +55,7 @@ class Threads:
 
     def run_until_done(self, serving: asyncio.Task[None]) -> None:
         serving.add_done_callback(lambda _: self.loop.stop())
+        self._keep_waking()
         while not serving.done():
             self._run_main_thread()
         serving.result()
@@ -64,6 +69,12 @@ class Threads:
     def return_loop(self) -> None:
         """Makes the loop's next iteration run on the main thread."""
 
+    def _keep_waking(self) -> None:
+        self.loop.call_later(_SIGNAL_CHECK_INTERVAL, self._keep_waking)
+
+    def _next_call(self) -> Callable[[], None] | None:
+        return self._calls.get()
+
     def _run_main_thread(self) -> None:
         self._run_loop()
 
@@ -73,7 +84,7 @@ class Threads:
             self.loop.run_forever()
 
     def _work(self) -> None:
-        while call := self._calls.get():
+        while call := self._next_call():
             try:
                 call()
             except Exception as error:  # noqa: BLE001 - the job has failed, and the thread must go on
@@ -121,6 +132,11 @@ class MainThread(Threads):
             self._work()
             self._own_loop = _ensure_loop()
             asyncio.set_event_loop(self.loop)
+
+    def _next_call(self) -> Callable[[], None] | None:
+        while True:
+            with suppress(Empty):
+                return self._calls.get(timeout=_SIGNAL_CHECK_INTERVAL)
 
     def _borrow_loop(self) -> None:
         while self._has_lent_loop:
