@@ -234,6 +234,21 @@ def test_a_call_that_hangs_does_not_end_the_refreshes(advance, monkeypatch, logg
         released.set()
 
 
+def test_calls_that_hang_slow_only_their_own_retries_and_only_until_one_returns(request):
+    released = threading.Event()
+    request.addfinalizer(released.set)
+    hanging, other = password._Refresher(), password._Refresher()
+    for refresher in (hanging, hanging, hanging, other):
+        refresher.start_call(released.wait)
+        refresher.note_try("took too long")
+    assert (hanging.interval, other.interval) == (15, 5)
+    hanging.start_call(lambda: None)
+    hanging.note_try("raised")
+    eventually(lambda: hanging.interval == 5)
+    hanging.note_try(None)
+    assert hanging.interval == 12
+
+
 async def async_token():
     return "secret"
 

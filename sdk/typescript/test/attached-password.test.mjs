@@ -154,3 +154,27 @@ test('a slow refresh does not replace the password of a later one', async (t) =>
   await setImmediate()
   assert.ok(isNewer())
 })
+
+test('a slow restart does not replace the password of a later refresh', async (t) => {
+  let password = () => current
+  const store = postgresStore(
+    settings(() => current),
+    'millpond'
+  )
+  store.login.password = () => password()
+  refreshes.length = 0
+  const supervisor = new Supervisor(store, directory, () => {})
+  t.after(() => supervisor.stop())
+  await supervisor.start(await store.survey())
+  let finish
+  password = () => new Promise((resolve) => (finish = resolve))
+  process.kill(serversOf(process)[0], 'SIGKILL')
+  await eventually('the restart asks for the password', () => finish)
+  password = () => 'newer'
+  refreshes.shift()()
+  const isNewer = () => readFileSync(files()[0], 'utf8').endsWith(':newer\n')
+  await eventually('the file changes', isNewer)
+  finish('older')
+  await setImmediate()
+  assert.ok(isNewer())
+})

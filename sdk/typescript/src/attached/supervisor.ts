@@ -49,8 +49,8 @@ export class Supervisor {
   #passwordFile: PasswordFile | undefined
   #passwordTimer: NodeJS.Timeout | undefined
   #passwordCalls = 0
-  /** The number of the call whose result was last used. */
-  #latestPasswordCall = 0
+  /** The result of the latest call that has returned. A slow, earlier call must not replace it. */
+  #newestPassword = { call: 0, line: '' }
   /** The child, from its report that it listens until it exits. */
   #listener: Child | undefined
   #supervising = false
@@ -103,9 +103,7 @@ export class Supervisor {
     const call = ++this.#passwordCalls
     const line = await passwordLine(login.password)
     if (this.#stopped) return undefined
-    // A slow refresh must not replace the result of a later call.
-    if (purpose === 'refresh' && call < this.#latestPasswordCall) return undefined
-    this.#latestPasswordCall = call
+    if (call > this.#newestPassword.call) this.#newestPassword = { call, line }
     if (Supervisor.#withPassword.size === 0) process.on('exit', Supervisor.#removePasswords)
     Supervisor.#withPassword.add(this)
     // Processes with different roles can share a server, and must not give it each other's passwords.
@@ -115,7 +113,8 @@ export class Supervisor {
       this.#passwordFile = new PasswordFile(path)
     }
     // Another process's server that has no such file does not need one, and nothing would delete it.
-    if (purpose === 'launch' || this.#listener || this.#passwordFile.exists) this.#passwordFile.write(line)
+    if (purpose === 'launch' || this.#listener || this.#passwordFile.exists)
+      this.#passwordFile.write(this.#newestPassword.line)
     return path
   }
 

@@ -25,7 +25,6 @@ logger = logging.getLogger("millpond")
 _REFRESH_INTERVAL = 12.0
 _RETRY_INTERVAL = 5.0
 _CALL_TIMEOUT = 30.0
-_CALL_THREAD = "millpond-password-call"
 # How soon the file is restored after another process has deleted it.
 _CHECK_INTERVAL = 1.0
 # A token also ages while the host sleeps. Held in a tuple, where freezegun does not replace it.
@@ -44,6 +43,21 @@ class _Refresher:
         self.failure: str | None = None
         self.unshared_version: tuple[int, int] | None = None
         """The file's version, if this thread has created it and no other has written it."""
+        self._calls: list[threading.Thread] = []
+        """The calls that hang, and then the latest."""
+
+    @property
+    def interval(self) -> float:
+        """The time between two tries. A call that hangs keeps its thread, so such calls are repeated ever more slowly."""
+        if not self.failure:
+            return _REFRESH_INTERVAL
+        is_hanging = self._calls and self._calls[-1].is_alive()
+        return _RETRY_INTERVAL * (len(self._calls) if is_hanging else 1)
+
+    def start_call(self, call: Callable[[], None]) -> None:
+        thread = threading.Thread(target=call, name="millpond-password-call", daemon=True)
+        thread.start()
+        self._calls = [*(each for each in self._calls if each.is_alive()), thread]
 
     def stop(self) -> None:
         """Waits for a write, but not for the function."""
@@ -128,17 +142,15 @@ class PasswordFile:
         while not refresher.stopped.is_set():
             tried_at = _WALL_CLOCK[0]()
             refresher.note_try(self._refresh(refresher))
-            # Each call that hangs keeps its thread, so their number slows the retries.
-            hung = sum(thread.name == _CALL_THREAD for thread in threading.enumerate())
-            interval = _RETRY_INTERVAL * max(hung, 1) if refresher.failure else _REFRESH_INTERVAL
             while not refresher.stopped.wait(_CHECK_INTERVAL):
-                if abs(_WALL_CLOCK[0]() - tried_at) >= interval or (not refresher.failure and self._stored() is None):
+                is_due = abs(_WALL_CLOCK[0]() - tried_at) >= refresher.interval
+                if is_due or (not refresher.failure and self._stored() is None):
                     break
 
     def _refresh(self, refresher: _Refresher) -> str | None:
         """Returns why it has failed, if it has."""
         try:
-            password = self._password_in_time()
+            password = self._password_in_time(refresher)
             with refresher.writing:
                 if not refresher.stopped.is_set():
                     replaced = self._version()
@@ -150,7 +162,7 @@ class PasswordFile:
             return f"cannot write the file for database_password: {error}"
         return None
 
-    def _password_in_time(self) -> str:
+    def _password_in_time(self, refresher: _Refresher) -> str:
         """Uses a further thread, because a call that hangs must not end the refreshes."""
         outcomes: queue.SimpleQueue[str | ValueError] = queue.SimpleQueue()
 
@@ -161,7 +173,7 @@ class PasswordFile:
                 outcomes.put(error)
 
         try:
-            threading.Thread(target=call, name=_CALL_THREAD, daemon=True).start()
+            refresher.start_call(call)
             outcome = outcomes.get(timeout=_CALL_TIMEOUT)
         except RuntimeError as error:
             raise ValueError(f"cannot call database_password: {error}") from error
