@@ -168,8 +168,48 @@ def test_a_task_that_outlasts_the_shutdown_timeout_is_released(tasks, worker):
 def test_the_limit_counts_the_import(tasks, worker):
     extend_tasks("time.sleep(1000)")
     process = worker("--max-time=0.01")
-    assert process.wait(WAIT) == 0
+    assert process.wait(WAIT) == 1
     assert "during the application's import" in process.output()
+
+
+def test_a_limit_that_passes_during_a_lifespan_fails_the_run(tasks, worker):
+    extend_tasks("""
+        @app.lifespan
+        async def hang():
+            record("lifespan")
+            await asyncio.Event().wait()
+            yield
+    """)
+    patch_worker(f"from millpond._worker import link; link.TRY_TIMEOUT = {WAIT}")
+    advance = movable_clock("supervisor")
+    process = worker(f"--max-time={LIMIT}")
+    started("lifespan")
+    eventually(lambda: advance(LIMIT) or process.poll() is not None)
+    assert process.returncode == 1
+    assert "before the first fetch" in process.output().splitlines()[-1]
+
+
+@pytest.mark.parametrize(("flags", "code"), [(["--drain"], 1), ([f"--max-time={LIMIT}"], 1), ([], 0)])
+def test_an_unconfirmed_settlement_after_sigterm_fails_only_a_bounded_run(tasks, server, worker, flags, code):
+    advance = movable_clock("supervisor")
+    tasks.wait.enqueue("a")
+    process = worker(*flags)
+    started("a")
+    process.terminate()
+    eventually(lambda: "stopping" in process.output())
+    server.kill()
+    finish("a")
+    eventually(lambda: advance(60) or process.poll() is not None)
+    assert process.returncode == code
+    assert "not confirmed the settlement of job" in process.output()
+
+
+def test_a_drain_waits_for_its_server_at_the_start(tasks, worker, proxy):
+    patch_worker(f"supervisor._DRAIN_OUTAGE_MAX = {LIMIT}")
+    handle = tasks.add.enqueue(1, 2)
+    proxy.before = lambda *_: len(proxy.paths) <= 3 and (503, b"")
+    assert worker("--drain", STORE=proxy.url).wait(WAIT) == 0
+    assert handle.result(0) == 3
 
 
 @soak_only

@@ -2,6 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
+import { once } from 'node:events'
+import { createServer } from 'node:net'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import fc from 'fast-check'
@@ -15,6 +17,7 @@ import { DEADLINE_MS, eventually } from './support/wait.mjs'
 const fixture = useClient()
 const maxMs = 600_000
 const LONG = { expireInMs: 36_000_000, heartbeatMs: null, logFailures: false }
+const BEFORE_FIRST_FETCH = { code: 'worker_stopped', message: /before the first fetch/ }
 
 let skippedMs = 0
 const limitTimers = new Map()
@@ -159,7 +162,7 @@ for (const options of [{ drain: true }, { maxMs }]) {
     // Ends the watch that is in flight.
     await app
       .jobQueue(name)
-      .work(() => {}, { drain: true, onError() {} })
+      .work(() => {}, { onError() {} })
       .catch(() => {})
     for (const count of [1, 2]) {
       await eventually('the worker reports the outage', () => errorCount >= count || failure)
@@ -172,6 +175,84 @@ for (const options of [{ drain: true }, { maxMs }]) {
     assert.equal((await working).name, 'MillpondError')
   })
 }
+
+for (const [kind, work] of Object.entries({
+  tasks: (app, name, options) => app.work({ ...options, tasks: [app.task(name, LONG, () => {})] }),
+  queue: (app, name, options) => app.jobQueue(name).work(() => {}, options)
+})) {
+  /** Starts a run whose connections are closed without a response, and returns once it has reported that. */
+  async function startWithoutServer(t, name, options) {
+    const proxy = await startProxy(t, fixture.server.url)
+    const [app, reported] = [newApp(t, { url: proxy.url }), gate()]
+    // Each try takes as long as `connect` waits.
+    proxy.drop = () => ((skippedMs += 3000), true)
+    const working = work(app, name, { ...options, onError: reported.open })
+    assert.equal((await Promise.race([reported, working])).code, 'unreachable')
+    return { app, proxy, working }
+  }
+
+  test(`${kind}: a drain waits for its server at the start`, async (t) => {
+    const handle = await newApp(t).task(`late-${kind}`, LONG).enqueue()
+    const { proxy, working } = await startWithoutServer(t, `late-${kind}`, { drain: true })
+    proxy.drop = () => false
+    await working
+    assert.equal(await stateOf(handle), 'completed 0')
+  })
+
+  test(`${kind}: that wait ends after 60 s, at the limit, or with a stop`, async (t) => {
+    const drain = await startWithoutServer(t, 'never', { drain: true })
+    skippedMs += 60_000
+    await assert.rejects(drain.working, { code: 'unreachable' })
+
+    const limited = await startWithoutServer(t, 'never', { maxMs })
+    skippedMs += 60_000
+    const tries = limited.proxy.requests.length
+    await eventually('without drain, it tries on', () => limited.proxy.requests.length > tries + 1)
+    reachLimit()
+    await assert.rejects(limited.working, { code: 'unreachable' })
+
+    const stopped = await startWithoutServer(t, 'never', { drain: true })
+    await Promise.all([stopped.working, stopped.app.close()])
+  })
+
+  test(`${kind}: a limit that passes before the first fetch fails the run`, async (t) => {
+    const app = newApp(t)
+    const handle = await newApp(t).task(`short-${kind}`, LONG).enqueue()
+    await app.findJob(handle.id)
+    const working = work(app, `short-${kind}`, { maxMs })
+    reachLimit()
+    await assert.rejects(working, BEFORE_FIRST_FETCH)
+    assert.equal(await stateOf(handle), 'created 0')
+  })
+}
+
+test("a drain also waits for an attached server's database", async (t) => {
+  let tries = 0
+  const database = createServer((socket) => ((tries += 1), socket.destroy()))
+  await once(database.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => database.close())
+  const app = newApp(t, { url: undefined, database: `postgres://app@127.0.0.1:${database.address().port}/app` })
+  app.task('attached', () => {})
+  const working = app.work({ drain: true, onError() {} })
+  await Promise.race([working, eventually('it tries again', () => tries > 2)])
+  skippedMs += 60_000
+  await assert.rejects(working, /Connection terminated|ECONNRESET/)
+})
+
+test('a drain rejects after SIGTERM if a settlement is not confirmed', async (t) => {
+  const proxy = await startProxy(t, fixture.server.url)
+  const [app, started] = [newApp(t, { url: proxy.url }), gate()]
+  await app.task('unconfirmed', LONG, () => (started.open(), gate())).enqueue()
+  const working = app.work({ drain: true, shutdownTimeoutMs: 0, onError() {} })
+  await started
+  proxy.refuse = () => 503
+  // Without a listener of the application, the signal would be raised again.
+  const ignore = () => {}
+  process.on('SIGTERM', ignore)
+  t.after(() => process.off('SIGTERM', ignore))
+  process.listeners('SIGTERM')[0]('SIGTERM')
+  await assert.rejects(working, { code: 'worker_stopped', effect: 'unknown' })
+})
 
 test('an idle worker does not report success at the limit if the server has gone', async (t) => {
   const proxy = await startProxy(t, fixture.server.url)
@@ -189,7 +270,7 @@ test('the process exits after a run, with the client open', async () => {
     const app = new (await import('millpond')).Millpond()
     const handle = await app.task('exits', { schedule: '0 0 1 1 *' }, () => {}).enqueue()
     await app.work({ drain: true, maxMs: 3_600_000, healthPort: 0, healthHost: '127.0.0.1' })
-    await app.work({ maxMs: 1 })
+    await app.work({ maxMs: 1 }).catch((error) => error.code === 'worker_stopped' || Promise.reject(error))
     console.log((await handle.get()).state, process.getActiveResourcesInfo().includes('TCPServerWrap'))`
   const env = { ...process.env, MILLPOND_URL: fixture.server.url }
   const options = { env, cwd: import.meta.dirname, timeout: DEADLINE_MS }
@@ -276,7 +357,7 @@ test('over repeated runs every job completes, no step runs twice, and no stop us
         left = limits.shift() ?? Infinity
         const working = app.work({ drain: true, maxMs, onError: (error) => errors.push(error) })
         if (left === 0) reachLimit()
-        await working
+        await (left === 0 ? assert.rejects(working, BEFORE_FIRST_FETCH) : working)
         const jobs = [...(await collect(main.queue.findJobs())), ...(await collect(leaf.queue.findJobs()))]
         assert.ok(!jobs.some(({ state }) => state === 'active' || state === 'failed'))
         const isDone = jobs.every(({ state }) => state === 'completed')

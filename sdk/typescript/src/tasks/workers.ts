@@ -121,6 +121,10 @@ export class TaskWorkers {
     try {
       this.#listening = this.#probe?.listen()
       await this.#listening
+      if (this.#run) {
+        const report = this.#options.onError ?? ((error) => process.emitWarning(`${messageOf(error)}; still trying`))
+        await this.#run.waitForServer(this.#stopping.signal, (error) => defer(() => report(error)))
+      }
       await this.#setUp(this.tasks, schedules)
       if (schedules) await this.#schedules.removeUndeclared()
       if (!this.#isStopping) this.#workers = this.tasks.map((task) => this.#startWorker(task, schedules))

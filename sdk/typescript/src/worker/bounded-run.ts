@@ -7,13 +7,18 @@ import { once } from 'node:events'
 
 import { clearTimeout, now, setTimer, sleep, TIMER_MAX_MS, until, untilAborted } from '../base/clock.js'
 import { checkBoolean, checkInteger, MillpondError } from '../base/errors.js'
-import { isTransient } from '../http/connection.js'
-import { isOutage, isProxyPage, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
+import { isTransient, type RequestOptions } from '../http/connection.js'
+import { isOutage, isProxyPage, pauseBeforeRetry, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { Session } from './session.js'
 
 const IDLE_CHECK_INTERVAL_MS = 20
 /** How long a drain waits for the server. A takeover by another server is much shorter. */
 const DRAIN_OUTAGE_MAX_MS = 60_000
+/** Network errors, and the SQLSTATEs of a database that is full, stopping or starting. */
+const DATABASE_OUTAGE_CODES =
+  /^(ECONN(REFUSED|RESET)|E(HOST|NET)UNREACH|ETIMEDOUT|ENOTFOUND|EAI_AGAIN|53300|57P0[123])$/
+/** The errors of node-postgres that have no code. */
+const DATABASE_OUTAGE_MESSAGES = /^(Connection terminated|timeout expired)/
 
 export interface RunLimits {
   /**
@@ -59,6 +64,8 @@ export class BoundedRun {
   #failure: { error: unknown } | undefined
   #workers: readonly DrainedWorker[] = []
   #outageSince: number | undefined
+  #serverWait: Promise<void> | undefined
+  #hasFetchedInTime = false
 
   /** Checks the limits and starts the clock. Returns undefined if there are none. */
   static of(session: Session, { drain = false, maxMs }: RunLimits): BoundedRun | undefined {
@@ -88,13 +95,47 @@ export class BoundedRun {
   noteError(error: unknown): void {
     if (!isOutage(error) && !isProxyPage(error)) return this.fail(error)
     // A running handler goes on, because the server may be back when it ends.
-    if (!this.drains || this.#workers.some(({ isHandling }) => isHandling)) return this.endOutage()
+    if (!this.drains || this.#workers.some(({ isHandling }) => isHandling)) return this.#endOutage()
     const retriedMs = isTransient(error) ? this.#session.connection.deadline() - now() : 0
     this.#outageSince ??= now() - retriedMs
     if (now() - this.#outageSince >= DRAIN_OUTAGE_MAX_MS) this.fail(error)
   }
 
-  endOutage(): void {
+  noteFetched(): void {
+    this.#hasFetchedInTime ||= !this.isOutOfTime
+    this.#endOutage()
+  }
+
+  /**
+   * Waits through an outage at the start as through a later one, and reports its first error. The run's workers share
+   * one wait. Rejects with the reason of `stopping` if that aborts.
+   */
+  waitForServer(stopping: AbortSignal, report: (error: unknown) => void): Promise<void> {
+    return (this.#serverWait ??= this.#pollServer(stopping, report))
+  }
+
+  async #pollServer(stopping: AbortSignal, report: (error: unknown) => void): Promise<void> {
+    const giveUpAt = this.drains ? now() + DRAIN_OUTAGE_MAX_MS : Infinity
+    for (let isFirst = true; !stopping.aborted; isFirst = false) {
+      try {
+        await untilAborted(stopping, this.#probe({ retry: false }))
+        break
+      } catch (error) {
+        // A refusal is a response too: the worker's key need not allow reads.
+        if (error instanceof MillpondError && error.status && !isOutage(error)) break
+        if (!isUnavailable(error) || now() >= giveUpAt) throw error
+        if (isFirst) report(error)
+      }
+      await pauseBeforeRetry(stopping)
+    }
+    stopping.throwIfAborted()
+  }
+
+  #probe(options: RequestOptions): Promise<unknown> {
+    return this.#session.connection.request('GET', '/jobQueues?page_size=1', { ...options, untraced: true })
+  }
+
+  #endOutage(): void {
     this.#outageSince = undefined
   }
 
@@ -110,11 +151,15 @@ export class BoundedRun {
     if (!signal.aborted) await untilAborted(subject.stopping, once(signal, 'abort'))
     clearTimeout(timer)
     this.#ended.abort()
-    const checking = this.isOutOfTime && !this.#failure ? this.#checkServer() : undefined
+    const { isOutOfTime } = this
+    const checking = isOutOfTime && !this.#failure ? this.#checkServer() : undefined
     await Promise.all([subject.stopping.aborted ? subject.stopped : subject.stop(), checking])
     // A start that the limit has overtaken ends by itself, unless the server is down.
     if (!this.#failure) await working
     if (this.#failure) throw this.#failure.error
+    // A limit that is too short for the start would otherwise look like an empty queue.
+    if (isOutOfTime && !this.#hasFetchedInTime)
+      throw new MillpondError('worker_stopped', 'maxMs passed before the first fetch, so no job ran')
   }
 
   async #drain(workers: readonly DrainedWorker[], subject: Subject): Promise<void> {
@@ -141,10 +186,9 @@ export class BoundedRun {
   async #checkServer(): Promise<void> {
     const { connection } = this.#session
     const deadline = Math.min(connection.deadline(), now() + TRY_TIMEOUT_MS)
-    const request = connection.request('GET', '/jobQueues?page_size=1', { deadline, untraced: true })
-    const checked = request.catch((error: unknown) => {
+    const checked = this.#probe({ deadline }).catch((error: unknown) => {
       // The worker's key need not allow reads, and a proxy may allow only the worker's own requests.
-      if (isOutage(error)) this.fail(error)
+      if (isUnavailable(error)) this.fail(error)
     })
     // A connection that is still opening ignores the deadline.
     if (await until(deadline + STOP_MARGIN_MS, checked)) return
@@ -152,4 +196,11 @@ export class BoundedRun {
       new MillpondError('unreachable', 'maxMs has passed, and the server does not respond', { retryable: true })
     )
   }
+}
+
+/** Also recognises the errors of node-postgres, with which an attached server's start fails while its database is down. */
+function isUnavailable(error: unknown): boolean {
+  if (error instanceof MillpondError || !(error instanceof Error)) return isOutage(error)
+  const { code = '', message } = error as NodeJS.ErrnoException
+  return DATABASE_OUTAGE_CODES.test(code) || DATABASE_OUTAGE_MESSAGES.test(message)
 }

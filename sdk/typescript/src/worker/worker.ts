@@ -20,16 +20,15 @@ import { Attempt, type WorkerKind } from './attempt.js'
 import { BoundedRun, type RunLimits } from './bounded-run.js'
 import type { Fetched } from './fetcher.js'
 import { expectRepeat } from './heartbeat/repeats.js'
+import { OutlivedLeases } from './outlived.js'
 import type { Owner } from './owner.js'
-import type { RunningLease, Session } from './session.js'
+import type { Session } from './session.js'
 import { GRACE_MS } from './settlement.js'
 import type { Vitals } from './vitals.js'
 import type { Watch } from './watcher.js'
 
 const RECONNECT_MS = 1000
 const STOP_TIMEOUT_MS = 30_000
-/** How long a handler that has given up its slot is still listed as stopping. The server holds its place no longer. */
-const STOPPING_MS = 30_000
 /** @internal */
 export const CONCURRENCY_MAX = 10_000
 /** The share of the time that the worker must spend on responses for a second fetch in flight to pay. */
@@ -123,8 +122,7 @@ export class Worker {
   #completions: Completion[] | undefined
   /** The cancellations during each fetch in flight. That of one of its jobs can overtake the response. */
   readonly #overtaking = new Set<string[]>()
-  /** The leases that have ended, until their handlers have ended too and sent their last reports. */
-  readonly #outlived = new Set<RunningLease>()
+  readonly #outlived = new OutlivedLeases(() => this.#watch.refreshStopping())
   /** The holds that are in flight. */
   readonly #holds = new Set<Promise<unknown>>()
   /** The events whose listeners are still running. */
@@ -183,22 +181,28 @@ export class Worker {
           this.#listening.add(running)
           void running.then(() => this.#listening.delete(running))
         },
-        onOutlived: (lease, running, handled) => void this.#listAsStopping(lease, running, handled)
+        onOutlived: (lease, running, handled) => {
+          if (running) this.#vitals?.noteOverdue(running)
+          void this.#outlived.keep(lease, running, handled)
+        }
       }
     }
     this.#watch = session.watchers.add(queue, concurrency, () => filter)
     this.#watch.onFailure = (error) => this.#noteError(error)
     if (kind.abortsOn === 'cancellation') {
       this.#watch.onCancelled = (cancelled) => this.#onCancelled(cancelled)
-      this.#watch.stopping = () => Array.from(this.#outlived, ({ job }) => job.id)
+      this.#watch.stopping = () => this.#outlived.jobIds
     }
 
     const stop = () => void this.stop()
     signal?.addEventListener('abort', stop)
     session.workers.add(this)
     const retained = kind.blocking?.thread.retain()
+    const prepared = run
+      ? Promise.all([retained, run.waitForServer(this.#stopping.signal, this.#owner.report)])
+      : retained
     // The first fetch does not wait, so a missing queue or an invalid filter fails the start.
-    this.#started = retained ? retained.then(() => this.#fetch(false)) : this.#fetch(false)
+    this.#started = prepared ? prepared.then(() => this.#fetch(false)) : this.#fetch(false)
     const drained = this.#started.then(
       () => this.#run(),
       () => this.#watch.close()
@@ -251,7 +255,7 @@ export class Worker {
     for (const attempt of this.#attempts.values()) attempt.interrupt()
     if (await until(now() + STOP_MARGIN_MS, this.stopped)) return
     for (const attempt of this.#attempts.values()) attempt.giveUp()
-    for (const lease of this.#outlived) lease.giveUp()
+    this.#outlived.giveUp()
     void this.#watch.close()
     // `onError` must hear of the unsettled jobs before the application exits.
     await endOfTick()
@@ -289,7 +293,7 @@ export class Worker {
     await Promise.all(this.#overlapping)
     this.#endRepeat?.()
     await Promise.all(this.#attempts.values().map((attempt) => attempt.settled))
-    await Promise.all(Array.from(this.#outlived, async (lease) => lease.flushReports()))
+    await this.#outlived.flushReports()
     // The jobs of an abandoned fetch would otherwise stay active until they expire.
     await this.#watch.fetcher.drain()
     await this.#watch.close()
@@ -429,22 +433,6 @@ export class Worker {
     for (const attempt of this.#attempts.values()) attempt.abortCancelled((job) => byLease.get(keyOf(job)))
   }
 
-  /** Keeps the server from starting anything in the place of a cancelled job while its handler runs. */
-  async #listAsStopping(lease: RunningLease, running: Promise<void> | undefined, handled: Promise<unknown>) {
-    if (running) this.#vitals?.noteOverdue(running)
-    if (this.#outlived.has(lease)) return
-    this.#outlived.add(lease)
-    this.#watch.refreshStopping()
-    if (running) {
-      await handled
-      await until(now() + STOPPING_MS, running, { unref: true })
-    }
-    // The server would refuse the report once the job has started again.
-    await lease.flushReports()
-    this.#outlived.delete(lease)
-    this.#watch.refreshStopping()
-  }
-
   /** Ends the wait of `#step`. */
   #interrupt(): void {
     this.#watch.wake(false)
@@ -478,7 +466,7 @@ export class Worker {
 
   #beginAll({ jobs: fetched, sentAt, isAbandoned }: Fetched, maxJobs: number, overtaking: string[]): void {
     this.#endRepeat?.()
-    if (!isAbandoned) this.#boundedRun?.endOutage()
+    if (!isAbandoned) this.#boundedRun?.noteFetched()
     if (isAbandoned || fetched.length > 0) this.#leasingFetches += 1
     this.#endRepeat = isAbandoned ? expectRepeat() : undefined
     if (isAbandoned) {

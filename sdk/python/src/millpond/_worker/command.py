@@ -163,8 +163,7 @@ def run_worker(
             health = None if port is None else stack.enter_context(serve_health(settings.health_host, port))
             loaded = _load_here(settings) if is_embedded else _load_apart(settings, stack, stop_at)
             if not loaded:
-                print("millpond: --max-time passed during the application's import, so no job ran", file=sys.stderr)
-                return 0
+                raise StartError("--max-time passed during the application's import, so no job ran")
             application, server, first, relay = loaded
             if not arguments["concurrency"] and application["uses_sqlite"]:
                 logger.info("Django's database is SQLite, which has one writer, so a process runs one task at a time")

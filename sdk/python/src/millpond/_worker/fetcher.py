@@ -37,6 +37,8 @@ class Fetcher:
     ) -> None:
         self.sources: list[Source] = []
         self.fetched_count = 0
+        self.has_fetched = False
+        """Whether a fetch has succeeded, even without jobs."""
         self._declarations = declarations
         self._link = link
         self._leases = leases
@@ -111,6 +113,7 @@ class Fetcher:
         else:
             jobs = response["jobs"]
             source.failed_fetches.clear()
+            self.has_fetched = True
             self.fetched_count += len(jobs)
             source.is_ready |= len(jobs) == body["max_jobs"]
             source.least_timeout = min(_LATENCY_FACTOR * (now() - sent_at), _TIMEOUT_MAX)

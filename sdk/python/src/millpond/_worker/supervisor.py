@@ -65,6 +65,7 @@ class Supervisor:
         self._was_signalled = False
         self._has_stopped_itself = False
         self._has_reached_limit = False
+        self._was_starting_at_limit = False
         self._failure: str | None = None
         """Why a worker that has stopped itself does not exit with 0."""
 
@@ -104,13 +105,16 @@ class Supervisor:
             await self._link.close()
 
     async def _check_outcome(self) -> None:
-        """Fails a run that has ended by itself in an outage, which would otherwise look like an empty queue."""
+        """Fails a run with `--drain` or `--max-time` that could not work, which would look like an empty queue."""
         if self._failure:
             raise StartError(self._failure)
-        if self._has_stopped_itself and (count := len(self._leases.held)):
+        is_bounded = self._settings.drain or self._settings.max_time is not None
+        if is_bounded and (count := len(self._leases.held)):
             raise StartError(f"the server has not confirmed the settlement of every job ({count} left)")
         if self._has_reached_limit and (error := await self._link.find_outage()):
             raise StartError(f"--max-time passed while the server was unavailable: {error}")
+        if self._was_starting_at_limit:
+            raise StartError("--max-time passed before the first fetch, so no job ran")
 
     async def _supervise(self) -> None:
         try:
@@ -229,6 +233,7 @@ class Supervisor:
         elif now() >= self._stop_at:
             logger.info("--max-time of %g s has passed", self._settings.max_time)
             self._has_reached_limit = True
+            self._was_starting_at_limit = not self._fetcher.has_fetched
             self._stop_itself()
         elif self._settings.drain:
             if failure := self._failure_of_drain():
