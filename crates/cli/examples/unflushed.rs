@@ -100,7 +100,7 @@ mod wiring {
         })
     }
 
-    pub(crate) fn check_connection(_: &millpond_server::config::Database) -> Result<(), StoreError> {
+    pub(crate) fn prepare_database(_: &millpond_server::config::Database) -> Result<(), StoreError> {
         Err(StoreError::new(millpond_store::StoreErrorKind::Unavailable, "this build supports only SQLite"))
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use millpond_server::StopSignals;
 use millpond_server::config::{DEFAULT_LISTEN, Database};
-use millpond_store::{Outage, StoreCause};
+use millpond_store::{Outage, StoreCause, StoreError};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -15,8 +15,12 @@ use crate::wiring;
 
 const CONNECT_EVERY: Duration = Duration::from_millis(500);
 /// The causes that end without a change of the settings.
-const PASSING: [StoreCause; 3] =
-    [StoreCause::PoolExhausted, StoreCause::TooManyConnections, StoreCause::Unreachable];
+const PASSING: [StoreCause; 4] = [
+    StoreCause::LockTimeout,
+    StoreCause::PoolExhausted,
+    StoreCause::TooManyConnections,
+    StoreCause::Unreachable,
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct ListenArguments {
@@ -43,14 +47,15 @@ impl ListenArguments {
 }
 
 /// How a wait for the database has ended.
-#[derive(PartialEq, Eq)]
 pub(crate) enum Waited {
     /// The server can try to start. It reports any error itself.
     Enough,
     UntilStopped,
+    /// The schema is still locked, and starting would only wait once more.
+    InVain(StoreError),
 }
 
-/// Waits for up to `longest` while the database is unreachable, starting or at its connection limit.
+/// Waits for up to `longest` while the database is unreachable, starting, at its connection limit or being migrated.
 pub(crate) async fn wait_for_database(
     database: &Database,
     longest: Duration,
@@ -60,20 +65,26 @@ pub(crate) async fn wait_for_database(
         let (begun, mut outage) = (Instant::now(), Outage::default());
         while begun.elapsed() < longest {
             let database = database.clone();
-            let Ok(Err(error)) = spawn_blocking(move || wiring::check_connection(&database)).await else {
-                return;
+            let Ok(Err(error)) = spawn_blocking(move || wiring::prepare_database(&database)).await else {
+                return Waited::Enough;
             };
             if !error.known_cause().is_some_and(|cause| PASSING.contains(&cause)) {
-                return;
+                return Waited::Enough;
+            }
+            if error.known_cause() == Some(StoreCause::LockTimeout)
+                && begun.elapsed() + CONNECT_EVERY >= longest
+            {
+                return Waited::InVain(error);
             }
             if outage.failed(begun.elapsed()).is_some() {
                 tracing::warn!(error = error.detail(), "waiting for the database");
             }
             sleep(CONNECT_EVERY).await;
         }
+        Waited::Enough
     };
     tokio::select! {
-        () = wait => Waited::Enough,
+        waited = wait => waited,
         () = signals.received() => Waited::UntilStopped,
     }
 }

@@ -3,6 +3,7 @@
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 use anyhow::Context as _;
 use clap::{ArgMatches, Args};
@@ -61,13 +62,17 @@ impl Serve {
         let mut settings = arguments.settings()?;
         if !attached {
             let settings = settings.resolve()?;
-            if let Some((database, longest)) = settings.database.as_ref().zip(database_wait)
-                && runtime.block_on(wait_for_database(database, longest, &mut signals))
-                    == Waited::UntilStopped
-            {
-                // An attempt to connect may still be running.
-                runtime.shutdown_background();
-                return Ok(());
+            let begun = Instant::now();
+            if let Some((database, longest)) = settings.database.as_ref().zip(database_wait) {
+                match runtime.block_on(wait_for_database(database, longest, &mut signals)) {
+                    Waited::Enough => {}
+                    Waited::InVain(error) => return Err(cannot_serve(&settings, error)),
+                    Waited::UntilStopped => {
+                        // An attempt to connect may still be running.
+                        runtime.shutdown_background();
+                        return Ok(());
+                    }
+                }
             }
             if expects_volume && settings.database.is_none() {
                 warn_without_volume(&settings.data_dir);
@@ -77,7 +82,7 @@ impl Serve {
                     runtime.block_on(serve_paused(&settings, database, signals))
                 }
                 Some(database) => {
-                    let lock_wait = database_wait.unwrap_or_default();
+                    let lock_wait = database_wait.unwrap_or_default().saturating_sub(begun.elapsed());
                     runtime.block_on(serve_shared::serve_shared(&settings, (database, lock_wait), signals))
                 }
                 None => runtime.block_on(serve_until_stopped(settings, signals, None)),

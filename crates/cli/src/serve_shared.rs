@@ -23,7 +23,7 @@ use crate::wiring::{Opened, Relay, Role, SharedDatabase};
 const POLL_EVERY: Duration = Duration::from_millis(50);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Serves until a signal arrives, then shuts down gracefully. Waits up to `lock_wait` for another server's migration.
+/// Serves until a signal arrives, then shuts down gracefully. Retries for up to `lock_wait` if a lock blocks its joining.
 pub(crate) async fn serve_shared(
     settings: &Settings,
     (database, lock_wait): (&Database, Duration),

@@ -118,9 +118,9 @@ impl RelayedDatabase {
     }
 }
 
-/// Opens one connection to the database. Blocks.
-pub(crate) fn check_connection(database: &Database) -> Result<(), StoreError> {
-    Member::new(&address(database)?, postgres_settings(database, false))?.check_connection()
+/// Connects to the database, and waits for any migration of its schema. Blocks.
+pub(crate) fn prepare_database(database: &Database) -> Result<(), StoreError> {
+    Member::new(&address(database)?, postgres_settings(database, false))?.prepare()
 }
 
 pub(crate) fn location(database: &Database) -> Result<String, StoreError> {

@@ -141,6 +141,26 @@ impl Member {
         self.shared.pool.connect().map(drop)
     }
 
+    /// Creates the schema if it is missing, and waits for the locks with which a migration would block [`Member::join`].
+    /// It takes no lease, so the process may exit at any time.
+    ///
+    /// # Errors
+    /// Those of [`PostgresFactory::open`], with the cause `LockTimeout` after ten seconds of waiting.
+    pub fn prepare(&self) -> Result<(), StoreError> {
+        let Shared { pool, database_url, .. } = &*self.shared;
+        let own = PostgresFactory::checked_pool(
+            database_url,
+            pool.settings().clone(),
+            pool.server_id().to_owned(),
+        )?;
+        let session = own.take()?;
+        crate::schema::prepare(&session, &pool.settings().schema)?;
+        session.batch(
+            "begin; lock table migration, server in row share mode; rollback",
+            "waiting for a migration",
+        )
+    }
+
     /// Checks that the role can see the state of the database's standbys.
     ///
     /// # Errors

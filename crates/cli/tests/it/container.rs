@@ -103,12 +103,33 @@ fn a_server_waits_for_the_long_migration_of_another() {
         millpond_test_wait::eventually("the lock is held", || count("pid") == 1);
         let mut server = serve().stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
         let mut log = BufReader::new(server.stderr.take().expect("it is piped")).lines();
-        let has_waited = log.any(|line| line.is_ok_and(|line| line.contains("waiting for a lock")));
+        let mut stopped = serve().spawn().expect("it runs");
+        let blocked = "select pid from pg_stat_activity where wait_event_type = 'Lock'";
+        millpond_test_wait::eventually("both wait", || {
+            cluster.sql("postgres", blocked).expect("it runs").len() == 2
+        });
+        let was_listening = is_listening(stopped.id());
+        run(Command::new("kill").arg(stopped.id().to_string()));
+        let status = stopped.wait().expect("it ends");
+        let out_of_time = Ran::of(run(serve().env("MILLPOND_WAIT_FOR_DATABASE", "1s")));
+        let has_waited = log.any(|line| line.is_ok_and(|line| line.contains("waiting for the database")));
         count("pg_terminate_backend(pid)");
         holder.join().expect("no panic");
         let mut line = String::new();
         BufReader::new(server.stdout.take().expect("it is piped")).read_line(&mut line).expect("a line");
         server.kill().and_then(|()| server.wait()).expect("it ends");
         assert!(has_waited && line.starts_with("listening on"), "{line}");
+        assert!(status.success() && !was_listening, "{status}");
+        assert!(out_of_time.failed(1).contains("lock timeout"));
     });
+}
+
+fn is_listening(pid: u32) -> bool {
+    let table = std::fs::read_to_string("/proc/net/tcp").expect("it is readable");
+    let rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+    let listening: Vec<_> =
+        rows.filter(|row| row[3] == "0A").map(|row| format!("socket:[{}]", row[9])).collect();
+    let descriptors = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("it runs").flatten();
+    let mut targets = descriptors.filter_map(|entry| entry.path().read_link().ok());
+    targets.any(|target| listening.contains(&target.display().to_string()))
 }
