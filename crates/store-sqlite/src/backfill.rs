@@ -79,8 +79,7 @@ pub(crate) fn checkpoint(connection: &Connection, mode: Mode) -> Result<Progress
 ///
 /// Closing every connection has the same effect, but another process, such as Litestream, may have one.
 pub(crate) fn rewind(connection: &Connection) -> Result<(), Error> {
-    #[cfg(feature = "power-cut")]
-    if crate::power_cut::ignores_checkpoint_errors() {
+    if crate::planted!(IgnoreCheckpointErrors) {
         return Ok(());
     }
     let progress = Progress::read(connection)?;

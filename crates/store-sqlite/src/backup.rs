@@ -24,7 +24,7 @@ use crate::directory::create_private;
 use crate::error::{before_commit, log_removal, of_file, opening};
 use crate::factory::FactoryState;
 use crate::migrate::{self, LAYOUT, Schema};
-use crate::snapshot;
+use crate::{redo, snapshot};
 
 /// The format identifier in `backup.json`. Increment the version when the format changes.
 const FORMAT: &str = "millpond backup, sqlite, version 1";
@@ -143,6 +143,8 @@ impl Backup for NewBackup {
             let connection = empty.open(crate::connection::Missing::Create, 0, Schema::Environment)?;
             return set(&connection, "journal_mode", "delete").map_err(before_commit(context));
         };
+        // Read first: if the environment opens meanwhile, its records move from the log to the database.
+        let redo_log = redo::read(&*self.shared.files, &from.path)?;
         let connection = from.open_reader(self.shared.settings.cache_other_kib)?;
         let mut copy = || {
             let mut copying = Copying::begin(&connection, &to)?;
@@ -154,7 +156,8 @@ impl Backup for NewBackup {
                 }
             }
         };
-        copy().map_err(before_commit(context))
+        copy().map_err(before_commit(context))?;
+        redo::recover(&Connection::open(&to).map_err(opening(&to))?, &redo_log)
     }
 
     fn add(&mut self, environment: &str) -> Result<BackedUp, StoreError> {
@@ -189,7 +192,7 @@ pub(crate) fn open_copy(path: &Path, flags: OpenFlags) -> Result<Connection, Sto
     let connection = Connection::open_with_flags(path, flags | OpenFlags::SQLITE_OPEN_NO_MUTEX);
     let connection = connection.map_err(opening(path))?;
     if flags.contains(OpenFlags::SQLITE_OPEN_READ_ONLY) {
-        return migrate::for_reading(connection, path);
+        return migrate::for_reading(connection, path, &[]);
     }
     Schema::Environment.migrate(&connection, Some(migrate::layout(&connection, path)?))?;
     Ok(connection)

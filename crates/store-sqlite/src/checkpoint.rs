@@ -1,8 +1,8 @@
 //! Background WAL checkpoints, on one thread for all of a factory's environments.
 //!
-//! Under continuous writes the thread never fully catches up, so the WAL would grow without bound. At a
-//! second threshold the writer therefore checkpoints the small remainder between two commits, and the next
-//! commit resets the WAL.
+//! Under continuous writes the thread never fully catches up, so the WAL would grow without bound. The writer
+//! therefore checkpoints the remainder between two commits, if it is small or the WAL has reached a second
+//! threshold, and the next commit resets the WAL.
 //!
 //! After a failed checkpoint, the writer repeats it from the first frame (`backfill.rs`) before it commits again.
 
@@ -22,9 +22,10 @@ use crate::connection::{BUSY_TIMEOUT, Database};
 use crate::error::is_full;
 use crate::settings::SqliteSettings;
 
-/// The writer also resets the WAL after this many commits. Flushing blocks that a file already has takes about half as long
-/// as flushing new ones, and small commits would otherwise extend the file thousands of times.
+/// The writer also resets the WAL after this many of SQLite's commits, which keeps that of a quiet environment small.
 const RESET_EVERY_COMMITS: u64 = 128;
+/// A remainder is small below this fraction of the amount that starts a background checkpoint.
+const SMALL_REMAINDER: u64 = 8;
 
 thread_local! {
     /// The number of WAL frames after this thread's last commit. The WAL hook is a plain function without
@@ -173,8 +174,7 @@ impl Log {
     }
 
     fn note_failure(&self, error: &Error) {
-        #[cfg(feature = "power-cut")]
-        if crate::power_cut::ignores_checkpoint_errors() {
+        if crate::planted!(IgnoreCheckpointErrors) {
             return;
         }
         if !self.has_failed.swap(true, Ordering::AcqRel) {
@@ -226,9 +226,13 @@ impl Checkpointer {
             log.commits.store(0, Ordering::Relaxed);
         }
         let commits = log.commits.fetch_add(1, Ordering::Relaxed) + 1;
-        let must_reset = log.bytes() >= self.inline_bytes || commits.is_multiple_of(RESET_EVERY_COMMITS);
         let moved = log.moved.load(Ordering::Relaxed).min(frames);
-        let is_due = must_reset || (frames - moved) * log.page_bytes >= self.wake_bytes;
+        let remainder_bytes = (frames - moved) * log.page_bytes;
+        let is_nearly_done =
+            log.bytes() >= self.wake_bytes && remainder_bytes < self.wake_bytes / SMALL_REMAINDER;
+        let must_reset =
+            is_nearly_done || log.bytes() >= self.inline_bytes || commits.is_multiple_of(RESET_EVERY_COMMITS);
+        let is_due = must_reset || remainder_bytes >= self.wake_bytes;
         if !is_due || log.is_asked.load(Ordering::Acquire) || log.has_failed() {
             return;
         }

@@ -17,8 +17,8 @@ use crate::settings::Synchronous;
 /// The timeout for another connection's write lock. Only a takeover ever waits for one.
 pub(crate) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The size of each connection's prepared statement cache, enough for all of a writer's statements.
-const STATEMENTS: usize = 56;
+/// The size of each connection's prepared statement cache, enough for all writes and reads.
+const STATEMENTS: usize = 128;
 
 /// A database's location and write settings.
 #[derive(Clone, Debug)]
@@ -44,11 +44,12 @@ impl Database {
         schema: Schema,
     ) -> Result<Connection, StoreError> {
         let connection = self.connect_writer(missing)?;
-        self.prepare_writer(&connection, missing, cache_kib, schema)?;
+        let layout = self.prepare_writer(&connection, missing, cache_kib)?;
+        schema.migrate(&connection, layout)?;
         Ok(connection)
     }
 
-    /// Performs the first half of [`Self::open`], which writes nothing.
+    /// Performs the first step of [`Self::open`], which writes nothing.
     pub(crate) fn connect_writer(&self, missing: Missing) -> Result<Connection, StoreError> {
         let create = match missing {
             Missing::Create => OpenFlags::SQLITE_OPEN_CREATE,
@@ -99,14 +100,13 @@ impl Database {
         Ok(connection)
     }
 
-    /// Performs the second half of opening a writer: pragmas and migrations.
+    /// Sets a writer's pragmas, and returns the layout to migrate from.
     pub(crate) fn prepare_writer(
         &self,
         connection: &Connection,
         missing: Missing,
         cache_kib: u32,
-        schema: Schema,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Option<i64>, StoreError> {
         let failed = |error| before_commit("preparing a database")(error);
         let layout = match missing {
             Missing::Create => migrate::layout_if_any(connection, &self.path)?,
@@ -126,7 +126,7 @@ impl Database {
         set(connection, "cache_size", -i64::from(cache_kib)).map_err(failed)?;
         // The previous writer may have stopped between a failed checkpoint and its repair.
         crate::backfill::rewind(connection).map_err(failed)?;
-        schema.migrate(connection, layout)
+        Ok(layout)
     }
 
     fn synchronous_text(&self) -> &'static str {

@@ -5,15 +5,13 @@
 //! process durable (see `recovery.rs`).
 
 use std::collections::{HashMap, HashSet};
+use std::fmt::Debug;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use millpond_rules::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
-use millpond_rules::row::EnvironmentRow;
-use millpond_rules::time::Timestamp;
-use millpond_store::{AccessKey, Backup, Lineage, Opened, Store, StoreError, StoreErrorKind, StoreFactory};
-use rusqlite::{Connection, params};
+use millpond_store::{AccessKey, Backup, Opened, Store, StoreError, StoreErrorKind, StoreFactory};
+use rusqlite::Connection;
 
 use crate::backfill::{self, Mode};
 use crate::backup::NewBackup;
@@ -21,14 +19,16 @@ use crate::catalogue::{Catalogue, Entry};
 use crate::checkpoint::{Checkpointer, Thread};
 use crate::connection::{Database, Missing};
 use crate::error::{before_commit, is_full, log_removal, of_file};
-use crate::lineage::{MISSING_COMMITS_ADVICE, Mark, MarkerFiles, MarkerStore, judge, missing_commits};
+use crate::lineage::{MISSING_COMMITS_ADVICE, Mark, MarkerFiles, MarkerStore};
 use crate::migrate::Schema;
-use crate::recovery::{FileSystem, WalFiles, make_names_durable, make_wal_durable};
-use crate::row::{QUEUE_COLUMNS, queue_with_counters};
+use crate::recovery::{FileSystem, make_names_durable, make_wal_durable};
+use crate::redo::{self, RedoFiles};
 use crate::settings::SqliteSettings;
 use crate::space::{FileSpace, Space, with_reserve};
 use crate::store::SqliteStore;
-use crate::{directory, segment, trigger};
+use crate::takeover::take_over;
+use crate::writer::{SharedWriter, Writer};
+use crate::{directory, planted};
 
 /// A [`StoreFactory`] backed by SQLite files in one data directory. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ pub(crate) struct FactoryState {
     pub(crate) settings: SqliteSettings,
     pub(crate) marker_store: Box<dyn MarkerStore>,
     pub(crate) space: Box<dyn Space>,
-    pub(crate) wal_files: Box<dyn WalFiles>,
+    pub(crate) files: Arc<dyn RedoFiles>,
     pub(crate) checkpointer: Checkpointer,
     pub(crate) catalogue: Catalogue,
     pub(crate) environments: PathBuf,
@@ -51,7 +51,9 @@ pub(crate) struct FactoryState {
     /// Connections kept after an unresolved commit or a failed takeover or checkpoint, by file. A failed flush
     /// may have lost frames that the page cache still shows. While such a connection is open, the WAL
     /// index is not rebuilt to include those frames, and the next takeover overwrites them.
-    pub(crate) unresolved: Mutex<HashMap<String, Connection>>,
+    pub(crate) unresolved: Mutex<HashMap<String, Box<dyn Debug + Send>>>,
+    /// The writers that a store or a reader still uses, by file.
+    pub(crate) writers: Mutex<HashMap<String, Weak<SharedWriter>>>,
     /// The files whose WAL holds nothing that a failure or an earlier process left unflushed.
     pub(crate) recovered: Mutex<HashSet<String>>,
     pub(crate) _lock: Option<File>,
@@ -92,13 +94,14 @@ impl SqliteFactory {
         let shared = FactoryState {
             marker_store: Box::new(MarkerFiles::new(path.join("lineage"))),
             space: Box::new(space),
-            wal_files: Box::new(FileSystem),
+            files: Arc::new(FileSystem),
             checkpointer: Checkpointer::new(&settings, thread),
             catalogue,
             environments,
             vfs: None,
             open: Mutex::default(),
             unresolved: Mutex::default(),
+            writers: Mutex::default(),
             recovered: Mutex::default(),
             _lock: Some(lock),
             settings,
@@ -125,7 +128,8 @@ impl SqliteFactory {
         let environments = &self.shared.environments;
         self.shared.unresolved.lock().unwrap_or_else(PoisonError::into_inner).remove(file);
         self.shared.recovered().remove(file);
-        let databases = ["", "-wal", "-shm"].map(|end| environments.join(format!("{file}.sqlite{end}")));
+        let databases =
+            ["", "-redo", "-shm", "-wal"].map(|end| environments.join(format!("{file}.sqlite{end}")));
         for path in databases.into_iter().chain([environments.with_file_name("lineage").join(file)]) {
             log_removal(&path, std::fs::remove_file(&path));
         }
@@ -148,8 +152,14 @@ impl SqliteFactory {
     }
 
     fn try_open(&self, name: &str) -> Result<(Box<dyn Store>, Opened), StoreError> {
-        let shared = &self.shared;
         let entry = self.entry(name)?;
+        let (store, opened) =
+            self.shared.writer_of(&entry.file).take_over(|| self.open_store(name, entry))?;
+        Ok((Box::new(store), opened))
+    }
+
+    fn open_store(&self, name: &str, entry: Entry) -> Result<(Writer, (SqliteStore, Opened)), StoreError> {
+        let shared = &self.shared;
         let open = OpenStore::new(shared, name);
         let database = Database {
             path: shared.environments.join(format!("{}.sqlite", entry.file)),
@@ -159,9 +169,12 @@ impl SqliteFactory {
         shared.recover_once(&database, &entry)?;
         let connection = database.connect_writer(entry.missing)?;
         let mark = shared.marker_store.load(&entry.file);
-        let taken = database
-            .prepare_writer(&connection, entry.missing, open.cache_kib, Schema::Environment)
-            .and_then(|()| take_over(&connection, mark.as_ref(), shared.settings.assume_restart));
+        let taken = database.prepare_writer(&connection, entry.missing, open.cache_kib).and_then(|layout| {
+            // The log's statements are those of the layout that wrote it.
+            shared.recover_redo_log(&database, &connection)?;
+            Schema::Environment.migrate(&connection, layout)?;
+            take_over(&connection, mark.as_ref(), shared.settings.assume_restart)
+        });
         let taken = match taken {
             Ok(taken) => taken,
             Err(error) => {
@@ -177,14 +190,15 @@ impl SqliteFactory {
                 "acknowledged commits are missing. {MISSING_COMMITS_ADVICE}"
             );
         }
-        make_names_durable(&database, &*shared.wal_files)?;
+        make_names_durable(&database, &*shared.files)?;
         shared.check_recovery(&entry.file, &connection)?;
         let mark = Mark { lineage: taken.lineage, commit: taken.opened.commit };
         let marker = shared.marker_store.begin(&entry.file, &mark)?;
         shared.unresolved.lock().unwrap_or_else(PoisonError::into_inner).remove(&entry.file);
         shared.catalogue.note_open(name)?;
-        let store = SqliteStore::new(open, database, connection, taken.epoch, entry.file, marker)?;
-        Ok((Box::new(store), taken.opened))
+        let (writer, store) = SqliteStore::new(open, database, connection, taken.epoch, entry.file, marker)
+            .map_err(before_commit("opening a database"))?;
+        Ok((writer, (store, taken.opened)))
     }
 
     fn after_full<T>(&self, attempt: impl Fn() -> Result<T, StoreError>) -> Result<T, StoreError> {
@@ -261,10 +275,30 @@ impl FactoryState {
         Ok(is_there.then(|| Database { path, vfs: self.vfs.clone(), synchronous }))
     }
 
+    pub(crate) fn writer_of(&self, file: &str) -> Arc<SharedWriter> {
+        let mut writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(writer) = writers.get(file).and_then(Weak::upgrade) {
+            return writer;
+        }
+        writers.retain(|_, writer| writer.strong_count() > 0);
+        let writer = Arc::default();
+        writers.insert(file.to_owned(), Arc::downgrade(&writer));
+        writer
+    }
+
+    fn recover_redo_log(&self, database: &Database, connection: &Connection) -> Result<(), StoreError> {
+        let log = redo::read(&*self.files, &database.path)?;
+        if planted!(RemoveLogBeforeRecovery) {
+            let path = redo::path_of(&database.path);
+            log_removal(&path, self.files.remove(&path));
+        }
+        redo::recover(connection, &log)
+    }
+
     /// Keeps a connection open until the environment in this file is taken over.
-    pub(crate) fn keep_until_reopened(&self, file: &str, connection: Connection) {
+    pub(crate) fn keep_until_reopened(&self, file: &str, connection: impl Debug + Send + 'static) {
         let mut unresolved = self.unresolved.lock().unwrap_or_else(PoisonError::into_inner);
-        unresolved.insert(file.to_owned(), connection);
+        unresolved.insert(file.to_owned(), Box::new(connection));
         self.distrust_wal(file);
     }
 
@@ -289,7 +323,7 @@ impl FactoryState {
         if self.recovered().contains(&entry.file) {
             return Ok(());
         }
-        make_wal_durable(database, entry.missing, &*self.wal_files)?;
+        make_wal_durable(database, entry.missing, &*self.files)?;
         self.recovered().insert(entry.file.clone());
         Ok(())
     }
@@ -367,76 +401,4 @@ fn mark_lost_as_due(catalogue: &Catalogue, environments: &Path) -> Result<(), St
         }
     }
     Ok(())
-}
-
-/// The result of a takeover.
-struct Taken {
-    epoch: i64,
-    lineage: String,
-    missing_commits: u64,
-    opened: Opened,
-}
-
-/// Increments the epoch in its own transaction, which fences the previous owner, and determines the lineage.
-fn take_over(
-    connection: &Connection,
-    mark: Option<&Mark>,
-    assume_restart: bool,
-) -> Result<Taken, StoreError> {
-    let result = take_over_in_transaction(connection, mark, assume_restart);
-    if result.is_err() && !connection.is_autocommit() {
-        // The original error takes precedence over a failed rollback.
-        let _: Result<(), rusqlite::Error> = connection.execute_batch("rollback");
-    }
-    result.map_err(before_commit("taking ownership of an environment"))
-}
-
-fn take_over_in_transaction(
-    connection: &Connection,
-    mark: Option<&Mark>,
-    assume_restart: bool,
-) -> Result<Taken, rusqlite::Error> {
-    connection.execute_batch("begin immediate")?;
-    let sql = "update environment set epoch = epoch + 1 returning epoch, lineage, commit_seq, incarnation, stamp, \
-               next_sequence, next_queue, dedup_count, leases_void_below";
-    let (epoch, stored_lineage, commit, environment) = connection.query_row(sql, [], |row| {
-        let unsigned = |column| row.get::<_, i64>(column).map(i64::cast_unsigned);
-        let environment = EnvironmentRow {
-            incarnation: Incarnation(unsigned(3)?),
-            stamp: Timestamp::from_millis(row.get(4)?),
-            next_sequence: Sequence(unsigned(5)?),
-            next_queue: QueueNumber(row.get(6)?),
-            dedup_count: unsigned(7)?,
-            leases_void_below: LeaseGeneration(unsigned(8)?),
-        };
-        Ok((row.get::<_, i64>(0)?, row.get::<_, String>(1)?, CommitSequence(unsigned(2)?), environment))
-    })?;
-    let lineage = match epoch {
-        1 => Lineage::New,
-        _ if assume_restart => Lineage::Restarted,
-        _ => judge(mark, &stored_lineage, commit),
-    };
-    if lineage == Lineage::Restored {
-        // Committed with the lineage, so leases stay void even if this owner crashes before its first commit.
-        let void_below = LeaseGeneration::HIGHEST.0.cast_signed();
-        let sql = "update environment set lineage = lower(hex(randomblob(16))), leases_void_below = ?1";
-        connection.execute(sql, params![void_below])?;
-    }
-    let text = connection.query_row("select lineage from environment", [], |row| row.get(0))?;
-    connection.execute_batch("commit")?;
-    let sql = format!(
-        "select {QUEUE_COLUMNS} from queue left join counters on counters.queue = number order by number"
-    );
-    let queues = connection.prepare(&sql)?.query_map([], queue_with_counters)?.collect::<Result<_, _>>()?;
-    let (segments, runs) = segment::all(connection)?;
-    let (triggers, secret) = trigger::all(connection)?;
-    // Deleted rows do not slow scans in SQLite, so it keeps no low-water marks.
-    let low_water = Vec::new();
-    let opened = Opened { commit, environment, queues, segments, runs, triggers, secret, low_water, lineage };
-    Ok(Taken {
-        epoch,
-        lineage: text,
-        missing_commits: missing_commits(mark, &stored_lineage, commit),
-        opened,
-    })
 }

@@ -6,15 +6,15 @@
 //! | `lock` | Locked by the process that serves the directory |
 //! | `catalogue.sqlite` | Environment names, their files and their next due times |
 //! | `environments/<random>.sqlite` | One environment's rows (`schema.rs`) |
+//! | `environments/<random>.sqlite-redo` | Its latest commits, while it is open or after a crash (`redo.rs`) |
 //! | `lineage/<random>` | Distinguishes a restart from a restore (`lineage.rs`) |
 //! | `reserve` | Space that is released when the disk fills up (`space.rs`) |
 //! | `backups/` | The server's default backup directory (`backup.rs`) |
 //!
-//! Each [`ChangeSet`](millpond_rules::ChangeSet) is one transaction, in WAL mode with `synchronous=FULL`,
-//! whose first statement advances the fence. Readers have their own connections, and checkpoints run on a
-//! background thread.
+//! Each [`ChangeSet`](millpond_rules::ChangeSet) starts by advancing the fence. Many share one transaction
+//! (`writer.rs`), in WAL mode with `synchronous=FULL`. Checkpoints run on a background thread.
 //!
-//! Invariant: a commit returns `Ok` only after SQLite has flushed it (tested in `tests/power_cut.rs`).
+//! Invariant: a commit returns `Ok` only after the redo log or SQLite has flushed it (tested in `tests/power_cut.rs`).
 
 #![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
@@ -37,6 +37,7 @@ pub mod power_cut;
 mod reader;
 mod record;
 mod recovery;
+mod redo;
 mod restore;
 mod revocations;
 mod row;
@@ -48,9 +49,11 @@ mod shrink;
 mod snapshot;
 mod space;
 mod store;
+mod takeover;
 mod trigger;
 mod usage;
 mod write;
+mod writer;
 
 pub use backup::UNFINISHED;
 pub use directory::has_catalogue;
@@ -58,3 +61,15 @@ pub use factory::SqliteFactory;
 pub use restore::SqliteBackup;
 pub use settings::{SqliteSettings, Synchronous};
 pub use snapshot::SqliteSnapshots;
+
+/// Returns whether a test has planted this `power_cut::Bug`.
+macro_rules! planted {
+    ($bug:ident) => {{
+        #[cfg(feature = "power-cut")]
+        let is_planted = $crate::power_cut::planted() == Some($crate::power_cut::Bug::$bug);
+        #[cfg(not(feature = "power-cut"))]
+        let is_planted = false;
+        is_planted
+    }};
+}
+pub(crate) use planted;

@@ -7,7 +7,7 @@
 //! - A marker restored with it records another file identity. That holds even if it was overwritten in place with its
 //!   times preserved, because the marker is replaced by a new file soon after each commit.
 //!
-//! A database is also behind its marker if SQLite's recovery stopped at damage in the write-ahead log, which is the only
+//! A database is also behind its marker if a recovery stopped at damage in the WAL or the redo log, which is the only
 //! sign of that loss. The marker is therefore written after every commit, but without a flush, so after a power failure it
 //! can lag. A recent copy may then look like a restart. That is safe, because lease generations are not reused in either case.
 
@@ -56,7 +56,7 @@ pub(crate) trait Marker: Send + std::fmt::Debug {
 }
 
 pub(crate) const MISSING_COMMITS_ADVICE: &str = "This is expected if you put an older copy of the database in place. \
-    Otherwise the write-ahead log was damaged or deleted, and the last sends are lost and the last acks undone: check the \
+    Otherwise a -redo or -wal file was damaged or deleted, and the last sends are lost and the last acks undone: check the \
     disk, and have producers resend their most recent messages.";
 
 /// Returns how many commits a database lacks that its marker knows to have been durable.

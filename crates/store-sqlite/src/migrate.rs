@@ -43,6 +43,8 @@ const STEPS: &[Step] = &[
     jobs::ADD_TURNS,
     // No table changes, but version 0.4 would misread failed steps, the keys of suspended jobs and the scopes of steps.
     Step::of("", ""),
+    // No table changes, but an earlier version would ignore the commits in a redo log.
+    Step::of("", ""),
     #[cfg(test)]
     tests::MOVE_ROWS_OUT,
     #[cfg(test)]
@@ -168,8 +170,12 @@ pub(crate) fn check_supported(layout: i64, path: &Path) -> Result<(), StoreError
 }
 
 /// Returns a connection that reads an environment in the current layout without changing its file. An older file is
-/// migrated in a temporary database, which SQLite deletes when the connection closes.
-pub(crate) fn for_reading(connection: Connection, path: &Path) -> Result<Connection, StoreError> {
+/// recovered and migrated in a temporary database, which SQLite deletes when the connection closes.
+pub(crate) fn for_reading(
+    connection: Connection,
+    path: &Path,
+    redo_log: &[u8],
+) -> Result<Connection, StoreError> {
     let found = layout(&connection, path)?;
     if found == LAYOUT {
         return Ok(connection);
@@ -182,6 +188,7 @@ pub(crate) fn for_reading(connection: Connection, path: &Path) -> Result<Connect
         Ok(temporary)
     };
     let temporary = copy().map_err(before_commit("copying a database to migrate it"))?;
+    crate::redo::recover(&temporary, redo_log)?;
     Schema::Environment.migrate(&temporary, Some(found))?;
     Ok(temporary)
 }

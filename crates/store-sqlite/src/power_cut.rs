@@ -17,6 +17,7 @@ mod handle;
 mod image;
 mod locks;
 mod medium;
+mod redo;
 mod shared_memory;
 mod vfs;
 
@@ -43,18 +44,32 @@ use background::Lockstep;
 pub use fault::{Fault, Files, Operation};
 use medium::{Failure, Medium};
 
+/// A bug that a test can plant, to prove that it would find it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Bug {
+    /// The redo log's records are dropped even if SQLite fails to commit them.
+    ClearLogBeforeCommit,
+    /// A failed checkpoint is neither recorded nor rewound.
+    IgnoreCheckpointErrors,
+    /// A commit is acknowledged although the flush of its record failed.
+    IgnoreFailedLogFlush,
+    /// A recovery removes the redo log as soon as it has read it.
+    RemoveLogBeforeRecovery,
+    /// A commit is acknowledged without a flush of its record.
+    SkipLogFlush,
+}
+
 thread_local! {
-    static IGNORES_CHECKPOINT_ERRORS: Cell<bool> = const { Cell::new(false) };
+    static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
 }
 
-/// Plants or removes a bug in this thread's stores, to prove that a test finds it: as in version 0.4.0, a failed checkpoint
-/// is neither recorded nor rewound.
-pub fn ignore_checkpoint_errors(is_planted: bool) {
-    IGNORES_CHECKPOINT_ERRORS.set(is_planted);
+/// Plants a bug in this thread's stores, or removes it.
+pub fn plant(bug: Option<Bug>) {
+    PLANTED.set(bug);
 }
 
-pub(crate) fn ignores_checkpoint_errors() -> bool {
-    IGNORES_CHECKPOINT_ERRORS.get()
+pub(crate) fn planted() -> Option<Bug> {
+    PLANTED.get()
 }
 
 /// An in-memory disk. Clones share the same data.
@@ -95,13 +110,14 @@ impl Disk {
         Ok(SqliteFactory::over(FactoryState {
             marker_store: Box::new(self.clone()),
             space: Box::new(self.clone()),
-            wal_files: Box::new(self.clone()),
+            files: Arc::new(self.clone()),
             checkpointer: Checkpointer::new(&settings, Lockstep::new(self.clone())),
             catalogue: Catalogue::open(&catalogue, Missing::Create, self)?,
             environments: format!("/{}/environments", self.number).into(),
             vfs: Some(vfs::NAME.to_owned()),
             open: Mutex::default(),
             unresolved: Mutex::default(),
+            writers: Mutex::default(),
             recovered: Mutex::default(),
             _lock: None,
             settings,
@@ -191,7 +207,7 @@ impl Disk {
         for folder in ["", "environments/"] {
             for entry in std::fs::read_dir(data.join(folder))? {
                 let name = format!("{folder}{}", entry?.file_name().display());
-                if name.ends_with(".sqlite") || name.ends_with("-wal") {
+                if name.ends_with(".sqlite") || name.ends_with("-wal") || name.ends_with("-redo") {
                     files.insert(format!("/{}/{name}", self.number), std::fs::read(data.join(name))?);
                 }
             }

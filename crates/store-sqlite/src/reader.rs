@@ -1,6 +1,10 @@
-//! Reads on a dedicated connection. Each call is one short transaction that also reads the commit number, so
-//! no long-lived snapshot prevents a WAL reset.
+//! Reads on the writer's connection while its transaction holds commits, and otherwise on a dedicated one. There each call
+//! is one short transaction, so no long-lived snapshot prevents a WAL reset.
+//!
+//! The writer's connection also shows the commit that is being flushed. The engine holds back whatever it derives from rows
+//! until that commit is durable, but passes payloads on at once, so a missing one is confirmed after the commit.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use millpond_rules::id::{CommitSequence, Sequence};
@@ -13,36 +17,68 @@ use rusqlite::{Connection, Error, OptionalExtension, Statement, params};
 use crate::error::{before_commit, is_damage};
 use crate::row::{self, CONTENT_COLUMNS, DEDUP_COLUMNS, DELIVERY_COLUMNS};
 use crate::scan;
+use crate::writer::SharedWriter;
 
 /// The read handle for one environment.
 #[derive(Debug)]
 pub(crate) struct SqliteReader {
     connection: Connection,
+    writer: Arc<SharedWriter>,
+    /// Whether the current read has met a malformed page and continued.
+    has_met_damage: Cell<bool>,
 }
 
 impl SqliteReader {
-    pub(crate) fn new(connection: Connection) -> Self {
-        Self { connection }
+    pub(crate) fn new(connection: Connection, writer: Arc<SharedWriter>) -> Self {
+        Self { connection, writer, has_met_damage: Cell::new(false) }
     }
 
     fn in_snapshot<T>(
         &self,
         context: &'static str,
-        read: impl FnOnce(&Connection, CommitSequence) -> Result<T, Error>,
+        read: impl Fn(&Connection, CommitSequence) -> Result<T, Error>,
     ) -> Result<T, StoreError> {
-        let connection = &self.connection;
-        let whole = || {
-            connection.prepare_cached("begin")?.execute([])?;
+        let read = |connection: &Connection| {
             let sql = "select commit_seq from environment";
             let commit = connection.prepare_cached(sql)?.query_row([], |row| row.get::<_, i64>(0))?;
             read(connection, CommitSequence(commit.cast_unsigned()))
         };
-        let result = whole();
+        self.has_met_damage.set(false);
+        let latest = self.writer.if_ahead(|writer| {
+            let result = writer.read(|connection| read(connection).map_err(before_commit(context)));
+            // SQLite refuses every further write in such a transaction.
+            if self.has_met_damage.get() {
+                writer.roll_back();
+            }
+            result
+        });
+        latest.unwrap_or_else(|| self.on_own_connection(read).map_err(before_commit(context)))
+    }
+
+    fn on_own_connection<T>(&self, read: impl Fn(&Connection) -> Result<T, Error>) -> Result<T, Error> {
+        let connection = &self.connection;
+        connection.prepare_cached("begin")?.execute([])?;
+        let result = read(connection);
         if !connection.is_autocommit() {
-            let end = connection.prepare_cached("commit").and_then(|mut commit| commit.execute([]));
-            end.map_err(before_commit(context))?;
+            connection.prepare_cached("rollback")?.execute([])?;
         }
-        result.map_err(before_commit(context))
+        result
+    }
+
+    /// Reads payloads. If any is missing, reads them again between two commits.
+    fn payloads<T>(
+        &self,
+        context: &'static str,
+        is_complete: impl FnOnce(&T) -> bool,
+        read: impl Fn(&Connection, CommitSequence) -> Result<T, Error>,
+    ) -> Result<T, StoreError> {
+        let found = self.in_snapshot(context, &read)?;
+        if is_complete(&found) {
+            return Ok(found);
+        }
+        drop(found);
+        let _excluded = self.writer.exclude_commits();
+        self.in_snapshot(context, read)
     }
 }
 
@@ -88,11 +124,15 @@ impl StoreReader for SqliteReader {
     }
 
     fn contents(&mut self, messages: &[Sequence]) -> Result<Vec<Option<Arc<MessageContent>>>, StoreError> {
-        self.in_snapshot("reading messages", |connection, _| {
+        let is_complete = |found: &Vec<Option<_>>| found.iter().all(Option::is_some);
+        self.payloads("reading messages", is_complete, |connection, _| {
             let sql = format!("select {CONTENT_COLUMNS} from message where sequence = ?1");
             let mut statement = connection.prepare_cached(&sql)?;
             let mut content = |&message: &Sequence| match content(connection, &mut statement, message) {
-                Err(error) if is_damage(&error) => Ok(Some(damaged_content())),
+                Err(error) if is_damage(&error) => {
+                    self.has_met_damage.set(true);
+                    Ok(Some(damaged_content()))
+                }
                 other => other,
             };
             messages.iter().map(&mut content).collect()
@@ -100,8 +140,9 @@ impl StoreReader for SqliteReader {
     }
 
     fn chunk(&mut self, message: Sequence, number: u32) -> Result<Option<Vec<u8>>, StoreError> {
-        let found =
-            self.in_snapshot("reading a chunk", |connection, _| chunk(connection, message, number))?;
+        let found = self.payloads("reading a chunk", Option::is_some, |connection, _| {
+            chunk(connection, message, number)
+        })?;
         found.map(|data| data.ok_or_else(|| damaged_chunk(message, number))).transpose()
     }
 

@@ -8,20 +8,16 @@ use millpond_store::persisted::{
 };
 use rusqlite::{Connection, Error, Row};
 
+use crate::redo::{Parameter as _, Recorder, values};
 use crate::row::known;
 
-pub(crate) fn write(connection: &Connection, changes: &ChangeSet) -> Result<(), Error> {
-    if changes.records_removed.is_empty() && changes.records_put.is_empty() {
-        return Ok(());
-    }
-    let mut remove = connection.prepare_cached("delete from record where key = ?1")?;
+pub(crate) fn write(recorder: &mut Recorder<'_>, changes: &ChangeSet) -> Result<(), Error> {
     for key in &changes.records_removed {
-        remove.execute([record_key_to_text(key)])?;
+        recorder.execute("delete from record where key = ?1", values![record_key_to_text(key)])?;
     }
-    let mut put = connection
-        .prepare_cached("insert into record values (?1, ?2) on conflict do update set value = ?2")?;
     for record in &changes.records_put {
-        put.execute([record_key_to_text(&record.key()), record_to_text(record)])?;
+        let sql = "insert into record values (?1, ?2) on conflict do update set value = ?2";
+        recorder.execute(sql, values![record_key_to_text(&record.key()), record_to_text(record)])?;
     }
     Ok(())
 }

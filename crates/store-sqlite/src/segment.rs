@@ -7,43 +7,43 @@ use millpond_rules::ChangeSet;
 use millpond_rules::id::{LogNumber, QueueNumber};
 use millpond_rules::topic::{RunRow, SegmentRow};
 use millpond_store::persisted::{LIVE_BYTES, live_from_bytes, live_to_bytes};
-use rusqlite::{Connection, Error, Row, params};
+use rusqlite::{Connection, Error, Row};
+
+use crate::redo::{Parameter as _, Recorder, values};
 
 /// Clears logs, then deletes segments and runs, then writes them.
-pub(crate) fn write(connection: &Connection, changes: &ChangeSet) -> Result<(), Error> {
+pub(crate) fn write(recorder: &mut Recorder<'_>, changes: &ChangeSet) -> Result<(), Error> {
     for log in &changes.segments_cleared {
-        remove_segments(connection, *log)?;
+        remove_segments(recorder, *log)?;
     }
     for (log, place) in &changes.segments_removed {
         let sql = "delete from segment where log = ?1 and place = ?2";
-        connection.prepare_cached(sql)?.execute(params![log.0, place.cast_signed()])?;
+        recorder.execute(sql, values![log.0, place.cast_signed()])?;
     }
     for row in &changes.segments_put {
         let sql = "insert or replace into segment values (?1, ?2, ?3)";
-        let values = params![row.log.0, row.index.cast_signed(), live_to_bytes(&row.live)];
-        connection.prepare_cached(sql)?.execute(values)?;
+        recorder.execute(sql, values![row.log.0, row.index.cast_signed(), live_to_bytes(&row.live)])?;
     }
     for (cursor, first) in &changes.runs_removed {
         let sql = "delete from run where cursor = ?1 and first = ?2";
-        connection.prepare_cached(sql)?.execute(params![cursor.0, first.0.cast_signed()])?;
+        recorder.execute(sql, values![cursor.0, first.0.cast_signed()])?;
     }
     for row in &changes.runs_put {
         let sql = "insert or replace into run values (?1, ?2, ?3)";
-        let values = params![row.cursor.0, row.first.0.cast_signed(), row.last.0.cast_signed()];
-        connection.prepare_cached(sql)?.execute(values)?;
+        recorder.execute(sql, values![row.cursor.0, row.first.0.cast_signed(), row.last.0.cast_signed()])?;
     }
     Ok(())
 }
 
 /// Deletes a queue's segments and runs, whatever its role.
-pub(crate) fn remove_queue(connection: &Connection, number: QueueNumber) -> Result<(), Error> {
-    remove_segments(connection, number)?;
-    connection.prepare_cached("delete from run where cursor = ?1")?.execute([number.0])?;
+pub(crate) fn remove_queue(recorder: &mut Recorder<'_>, number: QueueNumber) -> Result<(), Error> {
+    remove_segments(recorder, number)?;
+    recorder.execute("delete from run where cursor = ?1", values![number.0])?;
     Ok(())
 }
 
-fn remove_segments(connection: &Connection, log: QueueNumber) -> Result<(), Error> {
-    connection.prepare_cached("delete from segment where log = ?1")?.execute([log.0])?;
+fn remove_segments(recorder: &mut Recorder<'_>, log: QueueNumber) -> Result<(), Error> {
+    recorder.execute("delete from segment where log = ?1", values![log.0])?;
     Ok(())
 }
 

@@ -6,10 +6,10 @@ pub struct SqliteSettings {
     /// Treats this start as a restart, not a restore, so existing leases stay valid. Use it after moving a
     /// data directory. Default: `false`.
     pub assume_restart: bool,
-    /// The page cache size of the first environment opened, in KiB. Each reader gets half as much. Default:
-    /// 8,192.
+    /// The page cache size of the first environment opened, in KiB. Each reader gets half as much, and the redo log holds
+    /// a quarter. Default: 8,192.
     pub cache_first_kib: u32,
-    /// The page cache size of every other environment, in KiB. Each reader gets half as much. Default: 1,024.
+    /// The page cache size of every other environment, in KiB, with the same shares. Default: 1,024.
     pub cache_other_kib: u32,
     /// The amount of uncheckpointed WAL that starts a background checkpoint. Default: 16 MiB.
     pub checkpoint_wake_bytes: u64,

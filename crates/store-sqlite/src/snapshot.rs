@@ -24,7 +24,7 @@ use crate::recovery::FileSystem;
 use crate::restore::SqliteBackup;
 use crate::row::{CONTENT_COLUMNS, DEDUP_COLUMNS, DELIVERY_COLUMNS, QUEUE_COLUMNS};
 use crate::settings::Synchronous;
-use crate::{directory, record, row, segment, trigger};
+use crate::{directory, record, redo, row, segment, trigger};
 
 /// The page cache size of a connection that reads each row once.
 const CACHE_KIB: u32 = 4 << 10;
@@ -74,8 +74,8 @@ impl Snapshots for SqliteSnapshots {
     }
 
     fn snapshot(&self, environment: &str) -> Result<Box<dyn Snapshot>, StoreError> {
-        let (connection, mark) = match &self.place {
-            Source::Backup(backup) => (backup.open_checked(environment)?, None),
+        let (connection, mark, redo_log) = match &self.place {
+            Source::Backup(backup) => (backup.open_checked(environment)?, None, Vec::new()),
             Source::Directory { catalogue, environments, .. } => {
                 let Some(entry) = catalogue.find(environment)? else {
                     let context = format!("there is no environment {environment}");
@@ -87,10 +87,15 @@ impl Snapshots for SqliteSnapshots {
                 }
                 let database = Database { path: path.clone(), vfs: None, synchronous: Synchronous::Full };
                 let mark = MarkerFiles::new(environments.with_file_name("lineage")).load(&entry.file);
-                (crate::migrate::for_reading(database.open_reader(CACHE_KIB)?, &path)?, mark)
+                let redo_log = redo::read(&FileSystem, &path)?;
+                (
+                    crate::migrate::for_reading(database.open_reader(CACHE_KIB)?, &path, &redo_log)?,
+                    mark,
+                    redo_log,
+                )
             }
         };
-        connection.execute_batch("begin").map_err(before_commit("starting a read transaction"))?;
+        redo::begin_reading(&connection, &redo_log)?;
         let head = head(&connection)?;
         Ok(Box::new(SqliteSnapshot { connection, head, mark, at: Some((RowKind::Queue, Vec::new())) }))
     }

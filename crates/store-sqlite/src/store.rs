@@ -1,7 +1,5 @@
-//! The write handle for one environment: commits each change set as one transaction and handles failed
-//! commits.
+//! The write handle for one environment: makes each change set durable, and handles failed commits and a full disk.
 
-use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,30 +8,31 @@ use millpond_rules::ChangeSet;
 use millpond_rules::id::CommitSequence;
 use millpond_rules::limits::{RETRY_KEY_PREFIX, RETRY_KEYS_END};
 use millpond_store::{CopyProgress, Resolution, Store, StoreError, StoreErrorKind, StoreReader, StoreStats};
-use rusqlite::config::DbConfig;
-use rusqlite::{Connection, Error, params};
+use rusqlite::{Connection, Error};
 
 use crate::backfill::Mode;
-use crate::checkpoint::{Checkpointer, Log};
+use crate::checkpoint::Log;
 use crate::connection::{Database, Missing, get};
-use crate::copying::Copying;
-use crate::error::{at_commit, before_commit};
+use crate::error::before_commit;
 use crate::factory::OpenStore;
 use crate::lineage::Marker;
 use crate::migrate::Schema;
+use crate::planted;
 use crate::reader::SqliteReader;
+use crate::redo::{RedoFile, RedoLog};
+use crate::settings::Synchronous;
 use crate::shrink::Shrinker;
 use crate::space::with_reserve;
 use crate::usage::Usage;
-use crate::write;
+use crate::writer::{SharedWriter, Writer, Written};
+
+/// The redo log's capacity is this fraction of the page cache, so that the pages which it covers usually fit there.
+const CACHE_PER_REDO_BYTE: usize = 4;
 
 /// The write handle for one environment.
 #[derive(Debug)]
 pub(crate) struct SqliteStore {
-    /// The copy in progress. Declared before the connection, so that it is dropped first.
-    copying: Option<Copying>,
-    /// `None` once the store is closed.
-    connection: Option<Connection>,
+    writer: Arc<SharedWriter>,
     database: Database,
     log: Arc<Log>,
     page_bytes: u64,
@@ -46,13 +45,13 @@ pub(crate) struct SqliteStore {
     is_space_exhausted: bool,
     /// A commit whose outcome is unknown; nothing is written before it is resolved.
     unresolved: Option<CommitSequence>,
-    /// How long the last `commit` statement took: it writes the log and flushes it.
-    last_flush: Cell<Option<Duration>>,
+    last_flush: Option<Duration>,
     /// Declared last, so the environment counts as open until the other fields are dropped.
     open: OpenStore,
 }
 
 impl SqliteStore {
+    /// Also returns the writer, which the caller puts in the file's [`SharedWriter`].
     pub(crate) fn new(
         open: OpenStore,
         database: Database,
@@ -60,15 +59,15 @@ impl SqliteStore {
         epoch: i64,
         file: String,
         marker: Box<dyn Marker>,
-    ) -> Result<Self, StoreError> {
-        let page_bytes = get(&connection, "page_size").map_err(before_commit("opening a database"))?;
-        let page_bytes = page_bytes.cast_unsigned();
+    ) -> Result<(Writer, Self), Error> {
+        let page_bytes = get(&connection, "page_size")?.cast_unsigned();
         let log = Log::new(database.clone(), page_bytes);
-        Log::watch(&mut connection).map_err(before_commit("watching the write-ahead log"))?;
-        let connection = Some(connection);
-        Ok(Self {
-            copying: None,
-            connection,
+        Log::watch(&mut connection)?;
+        let capacity = (open.cache_kib as usize) * 1_024 / CACHE_PER_REDO_BYTE;
+        let redo = RedoLog::new(Arc::clone(&open.shared.files), &connection, &database.path, capacity)?;
+        let writer = Writer::new(connection, epoch, Arc::clone(&log), redo);
+        let store = Self {
+            writer: open.shared.writer_of(&file),
             database,
             log,
             page_bytes,
@@ -78,13 +77,25 @@ impl SqliteStore {
             shrinker: Shrinker::default(),
             is_space_exhausted: false,
             unresolved: None,
-            last_flush: Cell::new(None),
+            last_flush: None,
             open,
-        })
+        };
+        Ok((writer, store))
     }
 
-    fn connection(&self) -> Result<&Connection, StoreError> {
-        self.connection.as_ref().ok_or_else(|| StoreError::new(StoreErrorKind::Closed, "the store is closed"))
+    fn with_writer<T>(
+        &self,
+        work: impl FnOnce(&mut Writer) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        self.writer.as_owner(self.epoch, work)
+    }
+
+    fn read<T>(
+        &self,
+        context: &'static str,
+        read: impl FnOnce(&Connection) -> Result<T, Error>,
+    ) -> Result<T, StoreError> {
+        self.with_writer(|writer| writer.read(|connection| read(connection).map_err(before_commit(context))))
     }
 
     fn check_resolved(&self) -> Result<(), StoreError> {
@@ -92,111 +103,130 @@ impl SqliteStore {
         Err(StoreError::new(StoreErrorKind::Unavailable, format!("commit {commit} has to be resolved first")))
     }
 
-    fn repair_checkpoint(&self) -> Result<(), StoreError> {
-        self.log.repair(self.connection()?).map_err(before_commit("repeating a failed checkpoint"))
-    }
-
-    fn try_commit(&self, changes: &ChangeSet) -> Result<(), StoreError> {
-        let connection = self.connection()?;
-        begin(connection)?;
-        let result = write::write(connection, self.epoch, changes).and_then(|()| self.end(connection));
-        if result.is_err() {
-            roll_back(connection);
+    fn repair_checkpoint(&self, writer: &mut Writer) -> Result<(), StoreError> {
+        if !self.log.has_failed() {
+            return Ok(());
         }
-        result
+        writer.roll_back();
+        self.log.repair(writer.connection()).map_err(before_commit("repeating a failed checkpoint"))
     }
 
-    fn end(&self, connection: &Connection) -> Result<(), StoreError> {
-        Checkpointer::before_commit(&self.log);
-        self.last_flush.set(None);
+    fn empty_log(&self, writer: &mut Writer) -> Result<(), StoreError> {
+        let shared = &self.open.shared;
+        let emptied = self.making_room(writer, |writer| writer.empty_log(&shared.checkpointer));
+        emptied.inspect_err(|_| shared.distrust_wal(&self.file))
+    }
+
+    /// Returns how long the commit waited for its flush.
+    fn try_commit(&self, changes: &ChangeSet) -> Result<Duration, StoreError> {
+        let _excluded = self.writer.exclude_commits();
+        let written = self.with_writer(|writer| {
+            self.repair_checkpoint(writer)?;
+            self.making_room(writer, |writer| writer.write(changes, &self.open.shared))
+        })?;
+        match written {
+            Written::Logged(file) => self.flush(&*file),
+            Written::Committed(took) => Ok(took),
+        }
+    }
+
+    fn flush(&self, file: &dyn RedoFile) -> Result<Duration, StoreError> {
         let begun = Instant::now();
-        let commit = || connection.prepare_cached("commit")?.execute([]);
-        commit().map(drop).map_err(at_commit("committing"))?;
-        self.last_flush.set(Some(begun.elapsed()));
-        Ok(())
+        let is_skipped = self.database.synchronous == Synchronous::Off || planted!(SkipLogFlush);
+        match if is_skipped { Ok(()) } else { file.flush() } {
+            Err(error) if !planted!(IgnoreFailedLogFlush) => {
+                self.with_writer(|writer| Err(writer.retract(error)))
+            }
+            _ => Ok(begun.elapsed()),
+        }
     }
 
     fn after_commit(&mut self, commit: CommitSequence) {
         self.marker.note(commit);
         self.shrinker.note_commit();
-        let shared = &self.open.shared;
-        if let Some(connection) = &self.connection {
-            shared.checkpointer.after_commit(&self.log, connection);
-        }
     }
 
-    /// Claims the number of a lost commit on a new connection. The old connection stays open until then to
-    /// preserve the WAL index, which excludes the lost commit, so its partly flushed frames are overwritten
-    /// and never read.
-    fn claim(&mut self, commit: CommitSequence) -> Result<Resolution, StoreError> {
+    fn claim(&self, writer: &mut Writer, commit: CommitSequence) -> Result<Resolution, StoreError> {
         let mut connection = self.database.open(Missing::IsLost, self.open.cache_kib, Schema::Environment)?;
         Log::watch(&mut connection).map_err(before_commit("watching the write-ahead log"))?;
-        begin(&connection)?;
-        let claimed =
-            claim_number(&connection, self.epoch, commit).map_err(before_commit("resolving a commit"));
-        let result = match claimed {
-            Ok(Some(resolution)) => {
-                let end = connection.execute_batch("commit");
-                end.map(|()| resolution).map_err(at_commit("resolving a commit"))
-            }
-            Ok(None) => {
-                let context =
-                    format!("commit {commit} of epoch {} does not match the stored state", self.epoch);
-                Err(StoreError::new(StoreErrorKind::Fenced, context))
-            }
-            Err(error) => Err(error),
-        };
-        if result.is_ok() {
-            self.copying = None;
-            self.connection = Some(connection);
-        }
-        result
+        writer.claim(connection, commit, &self.open.shared.checkpointer)
     }
 
-    fn usage(&self) -> Result<Usage<'_>, StoreError> {
-        Ok(Usage {
-            connection: self.connection()?,
+    fn usage<'a>(&'a self, writer: &'a Writer) -> Usage<'a> {
+        Usage {
+            connection: writer.connection(),
             path: &self.database.path,
             log: &self.log,
             space: &*self.open.shared.space,
             page_bytes: self.page_bytes,
-        })
+        }
     }
 
-    /// Commits. On a full disk it first reuses the blocks of the log, and only then takes from the reserve.
-    fn commit_making_room(&self, changes: &ChangeSet) -> Result<(), StoreError> {
-        match self.try_commit(changes) {
+    /// Writes. On a full disk it first reuses the blocks of the WAL, and only then takes from the reserve.
+    fn making_room<T>(
+        &self,
+        writer: &mut Writer,
+        write: impl Fn(&mut Writer) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        match write(writer) {
             Err(error) if error.kind == StoreErrorKind::Full => {}
             result => return result,
         }
         // The log records a failed checkpoint.
-        let _: Result<bool, Error> = self.usage()?.relieve();
-        with_reserve(&*self.open.shared.space, || self.try_commit(changes))
+        let _: Result<bool, Error> = self.usage(writer).relieve();
+        with_reserve(&*self.open.shared.space, || write(writer))
+    }
+
+    /// Returns free pages to the file system, and measures what is left.
+    fn maintain(&mut self, writer: &mut Writer, is_full: bool) -> Result<StoreStats, StoreError> {
+        if is_full {
+            // The log still has its records, so a reader may have begun a transaction.
+            writer.roll_back();
+        }
+        let mut shrinker = self.shrinker;
+        let usage = self.usage(writer);
+        let known = || usage.known().map_err(before_commit("counting pages"));
+        // If a reader uses the log right now, the next call tries again. The log records a failed checkpoint.
+        let _: Result<bool, Error> = usage.relieve();
+        if !writer.is_copying()
+            && self.unresolved.is_none()
+            && let Err(error) = shrinker.run(&usage, usage.space.is_low(&known()?))
+        {
+            tracing::warn!(%error, "cannot return free space to the file system; retrying in a minute");
+            self.open.shared.distrust_wal(&self.file);
+        }
+        let known = known()?;
+        let size_bytes = usage.bytes("page_count").map_err(before_commit("counting pages"))?;
+        let space_low = is_full || usage.space.is_low(&known);
+        self.is_space_exhausted = usage.space.is_exhausted(&known);
+        self.shrinker = shrinker;
+        Ok(StoreStats { used_bytes: size_bytes + self.log.bytes(), space_low })
     }
 }
 
 impl Store for SqliteStore {
     fn commit(&mut self, changes: &ChangeSet) -> Result<(), StoreError> {
         self.check_resolved()?;
-        self.repair_checkpoint()?;
-        let result = self.commit_making_room(changes);
+        let result = self.try_commit(changes);
+        self.last_flush = result.as_ref().ok().copied();
         match &result {
-            Ok(()) => self.after_commit(changes.commit),
+            Ok(_) => self.after_commit(changes.commit),
             Err(error) if error.kind == StoreErrorKind::Unknown => self.unresolved = Some(changes.commit),
             Err(_) => {}
         }
-        result
+        result.map(drop)
     }
 
     fn last_flush(&self) -> Option<Duration> {
-        self.last_flush.get()
+        self.last_flush
     }
 
     fn resolve(&mut self, commit: CommitSequence) -> Result<Resolution, StoreError> {
-        // The claim is itself a write. If its flush fails, the log holds frames that may not be on the disk, so the
+        let claimed =
+            self.with_writer(|writer| with_reserve(&*self.open.shared.space, || self.claim(writer, commit)));
+        // The claim is itself a write. If its flush fails, the WAL holds frames that may not be on the disk, so the
         // store must stay unresolved even if it never attempted this commit.
-        let shared = Arc::clone(&self.open.shared);
-        let resolution = with_reserve(&*shared.space, || self.claim(commit)).inspect_err(|error| {
+        let resolution = claimed.inspect_err(|error| {
             if error.kind == StoreErrorKind::Unknown {
                 self.unresolved.get_or_insert(commit);
             }
@@ -207,42 +237,35 @@ impl Store for SqliteStore {
     }
 
     fn reader(&mut self) -> Result<Box<dyn StoreReader>, StoreError> {
-        Ok(Box::new(SqliteReader::new(self.database.open_reader(self.open.cache_kib / 2)?)))
+        let connection = self.database.open_reader(self.open.cache_kib / 2)?;
+        Ok(Box::new(SqliteReader::new(connection, Arc::clone(&self.writer))))
     }
 
     fn records(&mut self) -> Result<Option<Vec<millpond_rules::record::Record>>, StoreError> {
-        crate::record::loaded(self.connection()?).map(Some).map_err(before_commit("reading records"))
+        self.read("reading records", crate::record::loaded).map(Some)
     }
 
     fn last_retry_key(&mut self) -> Result<Option<String>, StoreError> {
         let sql = "select coalesce(max((select key from dedup where queue = q.number and key >= ?1 and key < ?2 \
             order by key desc limit 1)), '') from queue q";
-        let found = self.connection()?.query_row(sql, [RETRY_KEY_PREFIX, RETRY_KEYS_END], |row| row.get(0));
-        found.map_err(before_commit("reading retry keys"))
+        self.read("reading retry keys", |connection| {
+            connection.query_row(sql, [RETRY_KEY_PREFIX, RETRY_KEYS_END], |row| row.get(0))
+        })
     }
 
     fn stats(&mut self) -> Result<StoreStats, StoreError> {
         self.marker.renew_if_due();
-        self.repair_checkpoint()?;
-        let mut shrinker = self.shrinker;
-        let usage = self.usage()?;
-        let known = || usage.known().map_err(before_commit("counting pages"));
-        // If a reader uses the log right now, the next call tries again. The log records a failed checkpoint.
-        let _: Result<bool, Error> = usage.relieve();
-        if self.copying.is_none()
-            && self.unresolved.is_none()
-            && let Err(error) = shrinker.run(&usage, usage.space.is_low(&known()?))
-        {
-            tracing::warn!(%error, "cannot return free space to the file system; retrying in a minute");
-            self.open.shared.distrust_wal(&self.file);
-        }
-        let known = known()?;
-        let size_bytes = usage.bytes("page_count").map_err(before_commit("counting pages"))?;
-        let stats =
-            StoreStats { used_bytes: size_bytes + self.log.bytes(), space_low: usage.space.is_low(&known) };
-        self.is_space_exhausted = usage.space.is_exhausted(&known);
-        self.shrinker = shrinker;
-        Ok(stats)
+        let emptied = self.with_writer(|writer| {
+            writer.note_maintenance();
+            self.repair_checkpoint(writer)?;
+            self.empty_log(writer)
+        });
+        let is_full = match emptied {
+            Err(error) if error.kind != StoreErrorKind::Full => return Err(error),
+            emptied => emptied.is_err(),
+        };
+        // A step of its own, during which readers use their own connections again.
+        Arc::clone(&self.writer).as_owner(self.epoch, |writer| self.maintain(writer, is_full))
     }
 
     fn is_space_exhausted(&self) -> bool {
@@ -250,81 +273,50 @@ impl Store for SqliteStore {
     }
 
     fn begin_copy(&mut self, to: &Path) -> Result<(), StoreError> {
-        self.copying = None;
-        let begun = Copying::begin(self.connection()?, to).map_err(before_commit("beginning a copy"))?;
-        self.copying = Some(begun);
-        Ok(())
+        self.with_writer(|writer| {
+            writer.end_copy();
+            self.empty_log(writer)?;
+            writer.begin_copy(to)
+        })
     }
 
     fn copy_on(&mut self, pages: u32) -> Result<CopyProgress, StoreError> {
-        let Some(mut copying) = self.copying.take() else {
-            return Err(StoreError::new(StoreErrorKind::Unavailable, "no copy is in progress"));
-        };
-        let progress = copying.step(pages).map_err(before_commit("copying"))?;
-        if progress.pages_left > 0 {
-            self.copying = Some(copying);
-        }
-        Ok(progress)
+        self.with_writer(|writer| writer.copy_on(pages))
     }
 
     fn end_copy(&mut self) {
-        self.copying = None;
+        // The copy of a writer that has been replaced has ended with it.
+        let _: Result<(), StoreError> = self.with_writer(|writer| {
+            writer.end_copy();
+            Ok(())
+        });
     }
 
     fn close(mut self: Box<Self>) -> Result<(), StoreError> {
-        self.copying = None;
+        self.end_copy();
         self.open.shared.checkpointer.close(&self.log);
         self.marker.renew();
         self.check_resolved()?;
-        let context = "closing a database";
-        // Closing the last connection checkpoints and removes the WAL. Readers may still be open, so
-        // checkpoint here.
-        self.log.checkpoint(self.connection()?, Mode::Passive).map_err(before_commit(context))?;
-        let Some(connection) = self.connection.take() else { return Ok(()) };
-        let checkpoint_is_off = DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
-        connection.set_db_config(checkpoint_is_off, false).map_err(before_commit(context))?;
-        connection.close().map_err(|(_, error)| before_commit(context)(error))
+        let emptied = self.with_writer(|writer| {
+            self.empty_log(writer)?;
+            // Closing the last connection checkpoints too, but readers may still be open.
+            self.log
+                .checkpoint(writer.connection(), Mode::Passive)
+                .map_err(before_commit("closing a database"))
+        });
+        match emptied {
+            Err(error) if error.kind != StoreErrorKind::Fenced => Err(error),
+            _ => self.writer.close(self.epoch),
+        }
     }
 }
 
 impl Drop for SqliteStore {
     fn drop(&mut self) {
-        self.copying = None;
+        self.end_copy();
         self.open.shared.checkpointer.close(&self.log);
-        if (self.unresolved.is_some() || self.log.has_failed())
-            && let Some(connection) = self.connection.take()
-        {
-            self.open.shared.keep_until_reopened(&self.file, connection);
+        if self.unresolved.is_some() || self.log.has_failed() {
+            self.open.shared.keep_until_reopened(&self.file, Arc::clone(&self.writer));
         }
     }
-}
-
-fn begin(connection: &Connection) -> Result<(), StoreError> {
-    let begin = || connection.prepare_cached("begin immediate")?.execute([]);
-    begin().map(drop).map_err(before_commit("beginning"))
-}
-
-/// Rolls back the transaction, unless SQLite already did so after an error. If the rollback fails, the next
-/// statement reports it.
-fn roll_back(connection: &Connection) {
-    if !connection.is_autocommit() {
-        let _: Result<(), Error> = connection.execute_batch("rollback");
-    }
-}
-
-/// Returns `Lost` if the commit number was unused and is now claimed, `Happened` if this owner's commit has
-/// it, and otherwise `None`.
-fn claim_number(
-    connection: &Connection,
-    epoch: i64,
-    commit: CommitSequence,
-) -> Result<Option<Resolution>, Error> {
-    let number = commit.0.cast_signed();
-    let sql = "update environment set commit_seq = ?1 where epoch = ?2 and commit_seq = ?1 - 1";
-    if connection.execute(sql, params![number, epoch])? == 1 {
-        return Ok(Some(Resolution::Lost));
-    }
-    let sql = "select count(*) from environment where epoch = ?2 and commit_seq = ?1";
-    let found: i64 = connection.query_row(sql, params![number, epoch], |row| row.get(0))?;
-    Ok((found == 1).then_some(Resolution::Happened))
 }

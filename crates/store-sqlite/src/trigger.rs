@@ -5,35 +5,38 @@ use millpond_rules::id::Uid;
 use millpond_rules::time::Timestamp;
 use millpond_rules::topic::{SecretRow, TriggerRow};
 use millpond_store::persisted::{trigger_spec_from_text, trigger_spec_to_text};
-use rusqlite::{Connection, Error, OptionalExtension, Row, params};
+use rusqlite::{Connection, Error, OptionalExtension, Row};
 
+use crate::redo::{Parameter as _, Recorder, values};
 use crate::row::{known, time, unsigned};
 
 /// Applies deletions before writes.
-pub(crate) fn write(connection: &Connection, changes: &ChangeSet) -> Result<(), Error> {
+pub(crate) fn write(recorder: &mut Recorder<'_>, changes: &ChangeSet) -> Result<(), Error> {
     for id in &changes.triggers_removed {
-        connection.prepare_cached("delete from trigger where id = ?1")?.execute([id])?;
+        recorder.execute("delete from trigger where id = ?1", values![id])?;
     }
     for row in &changes.triggers_put {
         let sql = "insert or replace into trigger values (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)";
-        connection.prepare_cached(sql)?.execute(params![
-            row.id,
-            row.number.cast_signed(),
-            row.uid.0.to_be_bytes(),
-            row.created_at.as_millis(),
-            row.deployment,
-            row.topic,
-            row.group,
-            row.target,
-            trigger_spec_to_text(&row.spec),
-        ])?;
+        recorder.execute(
+            sql,
+            values![
+                row.id,
+                row.number.cast_signed(),
+                row.uid.0.to_be_bytes(),
+                row.created_at.as_millis(),
+                row.deployment.as_deref(),
+                row.topic,
+                row.group,
+                row.target,
+                trigger_spec_to_text(&row.spec),
+            ],
+        )?;
     }
     if let Some(row) = &changes.secret {
         let sql = "insert or replace into secret values (1, ?1, ?2, ?3, ?4)";
         let (previous, until) =
-            row.previous.as_ref().map(|(secret, until)| (secret, until.as_millis())).unzip();
-        let values = params![row.current, previous, until, row.since.as_millis()];
-        connection.prepare_cached(sql)?.execute(values)?;
+            row.previous.as_ref().map(|(secret, until)| (&**secret, until.as_millis())).unzip();
+        recorder.execute(sql, values![row.current, previous, until, row.since.as_millis()])?;
     }
     Ok(())
 }

@@ -1,5 +1,8 @@
 //! Tests the data directory: WAL size, many environments, copies, lost files and locking.
 
+#[path = "directory/redo.rs"]
+mod redo;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -73,7 +76,10 @@ fn small_commits_reuse_the_start_of_the_wal() {
     let factory = open(directory.path());
     let mut owner = Owner::open(&factory);
     let sizes = [1..=150, 151..=450].map(|numbers| {
-        numbers.for_each(|number| owner.send([delivery(number)]));
+        for number in numbers {
+            owner.send([delivery(number)]);
+            owner.store.stats().expect("it empties the redo log");
+        }
         log_bytes(directory.path())
     });
     assert!(sizes[1] < sizes[0] * 3 / 2, "{sizes:?}");

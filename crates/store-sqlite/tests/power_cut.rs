@@ -3,6 +3,8 @@
 
 #[path = "power_cut/io_errors.rs"]
 mod io_errors;
+#[path = "power_cut/redo.rs"]
+mod redo;
 
 use millpond_rules::id::{CommitSequence, Sequence};
 use millpond_rules::queue::{DeliveryState, Hold};
@@ -33,7 +35,12 @@ impl SplitMix {
 }
 
 fn settings(synchronous: Synchronous, checkpoint_bytes: u64) -> SqliteSettings {
-    SqliteSettings { synchronous, checkpoint_wake_bytes: checkpoint_bytes, ..SqliteSettings::default() }
+    SqliteSettings {
+        synchronous,
+        cache_first_kib: 128,
+        checkpoint_wake_bytes: checkpoint_bytes,
+        ..SqliteSettings::default()
+    }
 }
 
 fn new_disk() -> Disk {

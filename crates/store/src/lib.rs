@@ -12,7 +12,8 @@
 //! - **Ordered commits.** Commit n must follow n − 1; any other number returns `Fenced`. This stops an owner
 //!   from building on a commit that failed or was lost in a failover.
 //! - **Snapshot reads.** A result's `snapshot` is the last commit it reflects, in full and with nothing
-//!   later. A read sees every commit that finished before it began.
+//!   later. A read sees every commit that finished before it began. Rows and pages may also reflect the
+//!   commit in flight, even if that then fails.
 //! - **Changes must match the stored rows.** An inserted delivery or chunk must be new, and an updated or
 //!   deleted one must exist. Otherwise the commit returns `Corrupt`. Queues, counters, idempotency records,
 //!   uploads, segments, runs, triggers, records and the secret are upserted, and deleting a missing one is a
@@ -205,7 +206,7 @@ pub trait Store: Send {
         Ok(None)
     }
 
-    /// Returns the store's disk usage.
+    /// Returns the store's disk usage. The owner calls this about once a second, so a store also does its maintenance here.
     ///
     /// # Errors
     /// `Unavailable`, `Closed`.

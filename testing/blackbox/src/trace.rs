@@ -44,9 +44,10 @@ pub struct Step {
 }
 
 impl Step {
-    /// Returns whether the call flushes a write-ahead log.
+    /// Returns whether the call flushes a redo log or a write-ahead log.
     pub fn flushes_log(&self) -> bool {
-        matches!(self.call.as_str(), "fsync" | "fdatasync") && self.arguments.contains("-wal>")
+        matches!(self.call.as_str(), "fsync" | "fdatasync")
+            && ["-redo>", "-wal>"].iter().any(|log| self.arguments.contains(log))
     }
 
     /// Returns whether this is the exit of a call that received bytes.

@@ -272,7 +272,8 @@ fn assert_survives_power_cuts(released: &Released, layout: i64, stride: usize) {
     let expected = start().unwrap().dump(NAME).unwrap();
     let mut layouts_after_cuts = BTreeSet::new();
     let mut random = 0;
-    for cut in (0..disk.operations()).step_by(stride) {
+    let operations = disk.operations();
+    let mut layout_after = |cut| {
         disk.restore(&files);
         disk.fail_after(cut);
         drop(start());
@@ -281,10 +282,19 @@ fn assert_survives_power_cuts(released: &Released, layout: i64, stride: usize) {
             millpond_rules::mix(random)
         });
         let survivor = database(&disk.factory(SqliteSettings::default()).unwrap());
-        layouts_after_cuts.insert(get(&survivor.open_reader(0).unwrap(), "user_version").unwrap());
+        let reached = get(&survivor.open_reader(0).unwrap(), "user_version").unwrap();
         let factory = start().unwrap();
         released.assert_migrated(&survivor.open_reader(0).unwrap());
         assert!(factory.dump(NAME).unwrap() == expected, "rows differ after a cut at operation {cut}");
+        reached
+    };
+    for cut in (0..operations).step_by(stride) {
+        let reached = layout_after(cut);
+        // A step without table changes takes fewer operations than a stride.
+        if layouts_after_cuts.last().is_some_and(|last| reached > last + 1) {
+            layouts_after_cuts.extend((cut - stride as u64..cut).map(&mut layout_after));
+        }
+        layouts_after_cuts.insert(reached);
     }
     assert_eq!(layouts_after_cuts, (layout..=LAYOUT).collect());
 }

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
-use super::{Disk, ignore_checkpoint_errors, ignores_checkpoint_errors};
+use super::{Disk, plant, planted};
 use crate::checkpoint::{Background, Log};
 
 /// The possible numbers of writes and flushes of a checkpoint between two commits.
@@ -86,9 +86,9 @@ impl Background for Lockstep {
         let (report_pause, paused) = channel();
         let (resume, await_resume) = channel();
         let gate = Gate { operations_left: self.stride(), paused: report_pause, resume: await_resume };
-        let is_planted = ignores_checkpoint_errors();
+        let bug = planted();
         let thread = std::thread::spawn(move || {
-            ignore_checkpoint_errors(is_planted);
+            plant(bug);
             GATE.set(Some(gate));
             log.checkpoint_in_background();
             GATE.set(None);

@@ -12,6 +12,7 @@ use rusqlite::{Connection, Error, Row};
 use crate::connection::Database;
 use crate::error::before_commit;
 use crate::factory::SqliteFactory;
+use crate::redo::{self, begin_reading};
 use crate::row::{self, CONTENT_COLUMNS, DEDUP_COLUMNS, DELIVERY_COLUMNS, QUEUE_COLUMNS};
 use crate::{segment, trigger};
 
@@ -19,7 +20,7 @@ use crate::{segment, trigger};
 const CACHE_KIB: u32 = 1_024;
 
 impl SqliteFactory {
-    /// Reads all rows of an environment on a temporary connection.
+    /// Reads all rows of an environment.
     ///
     /// # Errors
     /// `Unavailable` if the environment does not exist, or any read error.
@@ -33,27 +34,25 @@ impl SqliteFactory {
             vfs: shared.vfs.clone(),
             synchronous: shared.settings.synchronous,
         };
-        let connection = database.open_reader(CACHE_KIB)?;
-        let dump = || {
-            connection.execute_batch("begin")?;
-            let dump = all_rows(&connection)?;
-            connection.execute_batch("commit")?;
-            Ok(dump)
-        };
-        let dump = dump().map_err(before_commit("dumping an environment"))?;
-        // Counters are read through their queue, so orphaned ones would go unnoticed.
-        let orphans = "select count(*) from counters where queue not in (select number from queue)";
-        let orphans: i64 = connection
-            .query_row(orphans, [], |row| row.get(0))
-            .map_err(before_commit("dumping an environment"))?;
-        if orphans > 0 {
-            return Err(StoreError::new(
-                StoreErrorKind::Corrupt,
-                format!("{orphans} counters have no queue"),
-            ));
+        let writer = shared.writer_of(&entry.file);
+        if let Some(dump) = writer.if_ahead(|writer| writer.read(checked_rows)) {
+            return dump;
         }
-        Ok(dump)
+        let connection = database.open_reader(CACHE_KIB)?;
+        begin_reading(&connection, &redo::read(&*shared.files, &database.path)?)?;
+        checked_rows(&connection)
     }
+}
+
+fn checked_rows(connection: &Connection) -> Result<MemoryDump, StoreError> {
+    let context = "dumping an environment";
+    // Counters are read through their queue, so orphaned ones would go unnoticed.
+    let orphans = "select count(*) from counters where queue not in (select number from queue)";
+    let orphans: i64 = connection.query_row(orphans, [], |row| row.get(0)).map_err(before_commit(context))?;
+    if orphans > 0 {
+        return Err(StoreError::new(StoreErrorKind::Corrupt, format!("{orphans} counters have no queue")));
+    }
+    all_rows(connection).map_err(before_commit(context))
 }
 
 fn all_rows(connection: &Connection) -> Result<MemoryDump, Error> {

@@ -9,10 +9,10 @@ use millpond_rules::DeliveryChange;
 use millpond_rules::id::Sequence;
 use millpond_rules::queue::{DeliveryRow, DeliveryState};
 use millpond_store::persisted::{JobColumns, dead_reason_code, hold_code, state_code};
-use rusqlite::types::Null;
-use rusqlite::{CachedStatement, Connection, Error};
+use rusqlite::Error;
 
 use super::insert_sql;
+use crate::redo::{Parameter as _, Recorder, Value, values};
 use crate::row::DELIVERY_COLUMNS;
 
 /// The number of columns that a plain message uses. The job columns follow them.
@@ -61,7 +61,7 @@ const REWRITE: &str = update!(
 );
 
 /// Returns `false` if a row to update or delete is missing.
-pub(super) fn write(connection: &Connection, changes: &[DeliveryChange]) -> Result<bool, Error> {
+pub(super) fn write(recorder: &mut Recorder<'_>, changes: &[DeliveryChange]) -> Result<bool, Error> {
     let (mut removed, mut updated, mut plain, mut jobs) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for change in changes {
         match change {
@@ -72,115 +72,98 @@ pub(super) fn write(connection: &Connection, changes: &[DeliveryChange]) -> Resu
         }
     }
     removed.sort_unstable();
-    let fits = remove_runs(connection, &removed)? && update_all(connection, &updated)?;
-    insert_all(connection, &INSERT_PLAIN, &plain)?;
-    insert_all(connection, &INSERT_JOB, &jobs)?;
+    let fits = remove_runs(recorder, &removed)? && update_all(recorder, &updated)?;
+    insert_all(recorder, &INSERT_PLAIN, &plain)?;
+    insert_all(recorder, &INSERT_JOB, &jobs)?;
     Ok(fits)
 }
 
-fn insert_all(connection: &Connection, sql: &str, rows: &[&DeliveryRow]) -> Result<(), Error> {
-    if rows.is_empty() {
-        return Ok(());
-    }
-    let mut statement = connection.prepare_cached(sql)?;
-    rows.iter().try_for_each(|row| execute(&mut statement, row).map(drop))
+fn insert_all(recorder: &mut Recorder<'_>, sql: &'static str, rows: &[&DeliveryRow]) -> Result<(), Error> {
+    rows.iter().try_for_each(|row| execute_first(recorder, &[sql], row).map(drop))
 }
 
-fn update_all(connection: &Connection, rows: &[&DeliveryRow]) -> Result<bool, Error> {
-    let mut statements = [UPDATE_PLAIN, UPDATE_JOB, MOVE_JOB, REWRITE].map(|sql| (sql, None));
-    let [plain, job, moved, rewrite] = &mut statements;
+fn update_all(recorder: &mut Recorder<'_>, rows: &[&DeliveryRow]) -> Result<bool, Error> {
     for row in rows {
-        // Looking a statement up hashes its text, so each is looked up once.
-        let run = |(sql, prepared): &mut (&str, Option<_>)| -> Result<bool, Error> {
-            let statement = match prepared {
-                Some(statement) => statement,
-                None => prepared.insert(connection.prepare_cached(sql)?),
-            };
-            Ok(execute(statement, row)? == 1)
+        let statements: &[&str] = match row.job {
+            None => &[UPDATE_PLAIN, REWRITE],
+            Some(_) if row.state <= DeliveryState::Leased => &[UPDATE_JOB, MOVE_JOB, REWRITE],
+            Some(_) => &[MOVE_JOB, REWRITE],
         };
-        let is_updated = match row.job {
-            None => run(plain)?,
-            Some(_) => row.state <= DeliveryState::Leased && run(job)? || run(moved)?,
-        };
-        if !is_updated && !run(rewrite)? {
+        if !execute_first(recorder, statements, row)? {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-/// Runs a statement on the columns that it takes, and returns the number of rows written.
-fn execute(statement: &mut CachedStatement<'_>, row: &DeliveryRow) -> Result<usize, Error> {
-    bind_delivery(statement, row)?;
-    if statement.parameter_count() > PLAIN_COLUMNS {
-        bind_job(statement, row)?;
-    }
-    statement.raw_execute()
-}
-
-/// Binds the columns of a plain message, in table order.
-fn bind_delivery(statement: &mut CachedStatement<'_>, row: &DeliveryRow) -> Result<(), Error> {
-    let dead_letter = row.dead_letter.as_deref();
-    statement.raw_bind_parameter(1, row.sequence.0.cast_signed())?;
-    statement.raw_bind_parameter(2, row.queue.0)?;
-    statement.raw_bind_parameter(3, state_code(row.state))?;
-    statement.raw_bind_parameter(4, -i64::from(row.priority))?;
-    statement.raw_bind_parameter(5, row.retried)?;
-    statement.raw_bind_parameter(6, row.order_at.as_millis())?;
-    statement.raw_bind_parameter(7, row.due_at.as_millis())?;
-    statement.raw_bind_parameter(8, row.leased_at.as_millis())?;
-    statement.raw_bind_parameter(9, row.lease_generation.0.cast_signed())?;
-    statement.raw_bind_parameter(10, row.delivery_count)?;
-    statement.raw_bind_parameter(11, row.failure_count)?;
-    statement.raw_bind_parameter(12, row.lost_lease_count)?;
-    statement.raw_bind_parameter(13, row.expires_at.as_millis())?;
-    statement.raw_bind_parameter(14, row.nonce.cast_signed())?;
-    statement.raw_bind_parameter(15, row.sent_at.as_millis())?;
-    statement.raw_bind_parameter(16, row.entered.0.cast_signed())?;
-    statement.raw_bind_parameter(17, dead_letter.map(|dead| dead.at.as_millis()))?;
-    statement.raw_bind_parameter(18, dead_letter.map(|dead| dead_reason_code(dead.reason)))?;
-    statement.raw_bind_parameter(19, dead_letter.map(|dead| &*dead.queue))?;
-    statement.raw_bind_parameter(20, row.size_bytes.cast_signed())?;
-    statement.raw_bind_parameter(21, row.chunks)?;
-    let message = row.is_progress().then_some(row.message.0.cast_signed());
-    statement.raw_bind_parameter(22, message)?;
-    statement.raw_bind_parameter(23, hold_code(row.hold))
-}
-
-/// Binds the job columns, in table order.
-fn bind_job(statement: &mut CachedStatement<'_>, row: &DeliveryRow) -> Result<(), Error> {
-    let first = PLAIN_COLUMNS + 1;
-    let Some(job) = JobColumns::of(row) else {
-        return (first..first + 6).try_for_each(|column| statement.raw_bind_parameter(column, Null));
+/// Runs statements on a row's columns, in table order, until one writes it. Returns `false` if none does.
+fn execute_first(
+    recorder: &mut Recorder<'_>,
+    statements: &[&'static str],
+    row: &DeliveryRow,
+) -> Result<bool, Error> {
+    let mut execute = |values: &[Value<'_>]| {
+        for sql in statements {
+            if recorder.execute(sql, values)? == 1 {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     };
-    statement.raw_bind_parameter(first, job.id.0.to_be_bytes())?;
-    statement.raw_bind_parameter(first + 1, job.listed.then(|| state_code(row.state)))?;
-    statement.raw_bind_parameter(first + 2, job.start_at_ms)?;
-    statement.raw_bind_parameter(first + 3, job.keep_until_ms)?;
-    statement.raw_bind_parameter(first + 4, job.details)?;
-    statement.raw_bind_parameter(first + 5, job.turn)
+    let dead_letter = row.dead_letter.as_deref();
+    let columns = JobColumns::of(row);
+    let job = columns.as_ref();
+    let job_id = job.map(|job| job.id.0.to_be_bytes());
+    execute(values![
+        row.sequence.0.cast_signed(),
+        row.queue.0,
+        state_code(row.state),
+        -i64::from(row.priority),
+        row.retried,
+        row.order_at.as_millis(),
+        row.due_at.as_millis(),
+        row.leased_at.as_millis(),
+        row.lease_generation.0.cast_signed(),
+        row.delivery_count,
+        row.failure_count,
+        row.lost_lease_count,
+        row.expires_at.as_millis(),
+        row.nonce.cast_signed(),
+        row.sent_at.as_millis(),
+        row.entered.0.cast_signed(),
+        dead_letter.map(|dead| dead.at.as_millis()),
+        dead_letter.map(|dead| dead_reason_code(dead.reason)),
+        dead_letter.map(|dead| &*dead.queue),
+        row.size_bytes.cast_signed(),
+        row.chunks,
+        row.is_progress().then_some(row.message.0.cast_signed()),
+        hold_code(row.hold),
+        job_id.as_ref().map(|id| id.as_slice()),
+        job.filter(|job| job.listed).map(|_| state_code(row.state)),
+        job.map(|job| job.start_at_ms),
+        job.map(|job| job.keep_until_ms),
+        job.and_then(|job| job.details.as_deref()),
+        job.and_then(|job| job.turn),
+    ])
 }
 
 /// Deletes deliveries and messages, with one pair of statements for each range of consecutive sequences.
-fn remove_runs(connection: &Connection, sorted: &[Sequence]) -> Result<bool, Error> {
-    if sorted.is_empty() {
-        return Ok(true);
-    }
-    let mut delivery = connection.prepare_cached("delete from delivery where sequence between ?1 and ?2")?;
-    let mut message = connection.prepare_cached("delete from message where sequence between ?1 and ?2")?;
+fn remove_runs(recorder: &mut Recorder<'_>, sorted: &[Sequence]) -> Result<bool, Error> {
     for run in sorted.chunk_by(|before, after| before.next() == *after) {
         let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
-        let bounds = [first.0.cast_signed(), last.0.cast_signed()];
-        if delivery.execute(bounds)? != run.len() {
+        let bounds = [first, last].map(|sequence| Value::Integer(sequence.0.cast_signed()));
+        if recorder.execute("delete from delivery where sequence between ?1 and ?2", &bounds)? != run.len() {
             return Ok(false);
         }
-        message.execute(bounds)?;
+        recorder.execute("delete from message where sequence between ?1 and ?2", &bounds)?;
     }
     Ok(true)
 }
 
 #[cfg(test)]
 mod tests {
+    use rusqlite::Connection;
+
     use super::*;
     use crate::migrate::Schema;
 

@@ -6,7 +6,7 @@ use millpond_rules::DeliveryChange;
 use millpond_rules::queue::Data;
 use millpond_store::{StoreError, StoreErrorKind, StoreFactory};
 use millpond_store_conformance::rows::{ENVIRONMENT, Owner, delivery, insert, message};
-use millpond_store_sqlite::power_cut::{Disk, Fault, Files, Operation, ignore_checkpoint_errors};
+use millpond_store_sqlite::power_cut::{Bug, Disk, Fault, Files, Operation, plant};
 use millpond_store_sqlite::{SqliteFactory, SqliteSettings};
 use millpond_test_wait::short_or_full;
 
@@ -55,6 +55,8 @@ impl Server {
     fn owner(&mut self) -> Result<&mut Owner, StoreError> {
         if self.factory.is_none() {
             self.factory = Some(self.disk.factory(SqliteSettings {
+                // The redo log holds two messages.
+                cache_first_kib: 64,
                 checkpoint_wake_bytes: 60_000,
                 checkpoint_inline_bytes: 300_000,
                 ..SqliteSettings::default()
@@ -191,7 +193,7 @@ fn no_failed_write_loses_a_commit() {
 
 #[test]
 fn ignoring_checkpoint_errors_is_noticed() {
-    ignore_checkpoint_errors(true);
+    plant(Some(Bug::IgnoreCheckpointErrors));
     let loss = fail_each(Operation::Flush, Files::Databases, 1, &[], &life()).unwrap_err();
     assert!(loss.contains("is lost") || loss.contains("malformed"), "{loss}");
 }

@@ -270,27 +270,41 @@ fn bytes_changed_in_the_database_file_are_not_delivered() {
 
 #[test]
 fn commits_lost_to_a_damaged_write_ahead_log_are_reported() {
+    // Two such events are too large for the redo log.
+    lose_commits(150_000);
+    lose_commits(0);
+}
+
+fn lose_commits(padding_bytes: usize) {
+    const LAST: &str = "of the last run";
     const REPORT: &str = "acknowledged commits are missing";
     let directory = tempfile::tempdir().unwrap();
     let launch = Launch::on_files(directory.path());
-    let send = || {
+    let send = |text: &str| {
+        let data = text.repeat(2) + &"x".repeat(padding_bytes);
         let server = launch.start();
         let mut client = server.client();
         let _exists = client.create_queue(QUEUE, json!({}));
-        (0..20).for_each(|n| drop(client.send(QUEUE, &[event(&n.to_string(), "x")], None).unwrap()));
+        (0..20).for_each(|n| {
+            drop(client.send(QUEUE, &[n, n + 20].map(|id| event(&id.to_string(), &data)), None).unwrap())
+        });
         server.kill().log
     };
-    send();
-    assert!(!send().contains(REPORT), "a kill alone loses nothing");
-    let path = database_file(directory.path()).with_extension("sqlite-wal");
-    let mut log = std::fs::read(&path).unwrap();
-    let middle = log.len() * 3 / 4;
-    log[middle..middle + 100].iter_mut().for_each(|byte| *byte ^= 1);
-    std::fs::write(path, log).unwrap();
+    send("x");
+    assert!(!send(LAST).contains(REPORT), "a kill alone loses nothing");
+    // Small sends are in the redo log, and also in the WAL if that has just caught up.
+    for extension in ["sqlite-redo", "sqlite-wal"] {
+        let path = database_file(directory.path()).with_extension(extension);
+        let mut log = std::fs::read(&path).unwrap_or_default();
+        if let Some(at) = log.windows(LAST.len()).position(|bytes| bytes == LAST.as_bytes()) {
+            log[at] ^= 1;
+        }
+        std::fs::write(path, log).unwrap();
+    }
     let found = problems(&launch);
     assert!(found.len() == 1 && found[0]["problem"].as_str().unwrap().contains("are missing"), "{found:?}");
     let server = launch.start();
-    assert!(server.client().counts(QUEUE).unwrap().ready < 40);
+    assert!(server.client().counts(QUEUE).unwrap().ready < 80);
     let log = server.stop().log;
     assert!(log.contains(REPORT) && log.contains("resend"), "{log}");
 }

@@ -40,7 +40,9 @@ fn lasting_checkpoint_errors_fail_sends_readiness_and_doctor_until_the_disk_reco
     let strace = ["strace", "-Dfqq", "-o/dev/null", "--trace=fdatasync", inject, "-P", text(&database)];
     let server = Launch::on_files(data).run_by(&strace).start();
     let mut client = server.client();
-    let mut send = || client.send("work", &[event("1", "one")], None);
+    // Large, so that the WAL soon needs a checkpoint.
+    let data = "x".repeat(100_000);
+    let mut send = || client.send("work", &[event("1", &data)], None);
     let ready = || server.client().call("GET", "/readyz", &[], None);
     let url = format!("http://{}", server.address());
     let doctor = || Command::new(binary::millpond()).args(["doctor", "--server", &url]).output().unwrap();

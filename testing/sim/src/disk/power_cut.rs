@@ -20,6 +20,8 @@ const OPERATIONS_AHEAD: u64 = 150;
 const IO_FAULT_PERMILLE: u64 = 12;
 /// Checkpoint thresholds, from after every commit to never.
 const CHECKPOINT_BYTES: [u64; 4] = [0, 20_000, 200_000, u64::MAX / 2];
+/// Page cache sizes. They set the capacity of the redo log, from none to hundreds of commits.
+const CACHE_KIB: [u32; 4] = [0, 16, 128, 1_024];
 
 /// SQLite on a simulated disk.
 pub(crate) struct PowerCutDisk {
@@ -36,8 +38,13 @@ impl PowerCutDisk {
     pub(crate) fn new(seed: u64, synchronous: Synchronous) -> Result<Self, StoreError> {
         let mut random = Random::new(seed, "disk");
         let wake_bytes = random.pick(&CHECKPOINT_BYTES).copied().unwrap_or_default();
-        let settings =
-            SqliteSettings { synchronous, checkpoint_wake_bytes: wake_bytes, ..SqliteSettings::default() };
+        let cache_first_kib = random.pick(&CACHE_KIB).copied().unwrap_or_default();
+        let settings = SqliteSettings {
+            synchronous,
+            cache_first_kib,
+            checkpoint_wake_bytes: wake_bytes,
+            ..SqliteSettings::default()
+        };
         let medium = Medium::new()?;
         let factory = medium.factory(settings.clone())?;
         Ok(Self { medium, settings, factory, random, is_armed: false, copies: Vec::new() })

@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use millpond_sim::{Coverage, Trace, run_with_power_cuts};
 use millpond_store_sqlite::Synchronous;
-use millpond_store_sqlite::power_cut::ignore_checkpoint_errors;
+use millpond_store_sqlite::power_cut::{Bug, plant};
 
 use crate::seeds::{number, report, run_seeds};
 
@@ -82,8 +82,8 @@ fn a_store_that_never_flushes_fails_the_checks() {
 
 #[test]
 fn a_store_that_ignores_checkpoint_errors_fails_the_checks() {
-    let fails = |seed, is_planted| {
-        ignore_checkpoint_errors(is_planted);
+    let fails = |seed, is_planted: bool| {
+        plant(is_planted.then_some(Bug::IgnoreCheckpointErrors));
         let result = run_with_power_cuts(seed, Trace::default(), Synchronous::Full);
         result.inspect_err(|failure| println!("seed {seed}: {:.110}", failure.what)).is_err()
     };
