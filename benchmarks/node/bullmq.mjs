@@ -25,19 +25,19 @@ function select(items, pattern) {
 async function prepare(system, row, cluster) {
   const load = fork(join(import.meta.dirname, 'bullmq/load.mjs'))
   load.on('exit', (code) => assert.equal(code, 0, `the client of ${system.name} failed`))
-  async function run(jobs) {
+  async function run(jobs, seconds = SECONDS_EACH) {
     const { target, pids, stop } = await system.start(cluster)
-    load.send({ row, target, pids, jobs })
+    load.send({ row, target, pids, jobs, seconds })
     const [result] = await once(load, 'message')
     await stop()
     return result
   }
   let jobs = (200 + 20 * row.width) * SECONDS_EACH
   for (let trial = 0; trial < 2; trial++) jobs = (await run(jobs)).rate * SECONDS_EACH
-  return { name: system.name, measure: () => run(jobs), stop: () => load.disconnect() }
+  return { name: system.name, measure: () => run(jobs, row.seconds), stop: () => load.disconnect() }
 }
 
-/** Returns each round's results by system. The order of the systems alternates between rounds. */
+/** Returns each round's results by system. The order of the systems alternates. A row with its own length runs once. */
 async function compare(systems, row, cluster) {
   const subjects = []
   for (const system of systems) subjects.push(await prepare(system, row, cluster))
@@ -46,7 +46,7 @@ async function compare(systems, row, cluster) {
     for (const { name, measure } of number % 2 ? subjects.toReversed() : subjects) results[name] = await measure()
     return results
   }
-  const [results] = await rounds([round])
+  const [results] = row.seconds ? [[await round(0)]] : await rounds([round])
   for (const subject of subjects) subject.stop()
   return results
 }
@@ -55,7 +55,8 @@ function figures(results, name, references) {
   const own = results.map((round) => round[name])
   const ratio = (other) => (other === name ? '' : spread(results.map((round) => round[name].rate / round[other].rate)))
   const cpu = (part) => (part in own[0] ? Math.round(median(own.map((result) => result[part]))) : '–')
-  return [spread(own.map(({ rate }) => rate)), ...references.map(ratio), ['client', 'server', 'database'].map(cpu).join(' / ')]
+  const latency = 'p99' in own[0] ? `, p99 ${own[0].p99.toFixed(1)} ms` : ''
+  return [spread(own.map(({ rate }) => rate)) + latency, ...references.map(ratio), ['client', 'server', 'database'].map(cpu).join(' / ')]
 }
 
 const available = [

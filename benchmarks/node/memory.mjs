@@ -1,9 +1,11 @@
-// Prints the server's peak memory while a job queue on SQLite grows, and while a worker starts on it.
+// Prints the server's peak memory while a job queue on SQLite grows, and while a worker starts on it. Then prints the time
+// from a restart after a kill to the first response.
 
 import { readFileSync } from 'node:fs'
 
 import { Millpond } from '../../sdk/typescript/dist/index.js'
 import { startServer } from '../../sdk/typescript/test/support/server.mjs'
+import { spread } from './measure.mjs'
 import { batch } from './workloads.mjs'
 
 const TOTAL = Number(process.env.MESSAGES ?? 10_000_000)
@@ -27,8 +29,23 @@ try {
   }
   const worked = Math.min(TOTAL, 500_000)
   let left = worked
-  await new Promise((resolve) => queue.workBatches((jobs) => void ((left -= jobs.length) <= 0 && resolve()), { batchSize: 500 }))
+  const worker = await new Promise((resolve) => {
+    const started = queue.workBatches((jobs) => void ((left -= jobs.length) <= 0 && resolve(started)), { batchSize: 500 })
+  })
   report(`${worked} of them worked`)
+  await worker.stop()
+
+  const recoveries = []
+  for (let kill = 1; kill <= 10; kill++) {
+    // Small commits, so that the kills find the redo log at different sizes.
+    for (let commit = 0; commit < kill * 4; commit++) await queue.sendAll(batch(100))
+    await server.stop('SIGKILL')
+    const begun = performance.now()
+    await server.restart()
+    await queue.get()
+    recoveries.push(performance.now() - begun)
+  }
+  console.log(`\nRecovery, ms: ${spread(recoveries)}`)
 } finally {
   await client.close()
   await server.stop()

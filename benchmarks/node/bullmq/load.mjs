@@ -52,13 +52,30 @@ async function work(queues, { width, progress }, { warmUp, count, pids }) {
   return readClock(count)
 }
 
-process.on('message', async ({ row, target, pids, jobs }) => {
+/** Sends and works at once. Each caller waits for a job to start before its next send, so that no backlog hides a slow side. */
+async function sustain([queue], { width }, { seconds, pids }) {
+  const waiting = []
+  const latencies = []
+  const working = queue.work({ count: Infinity, concurrency: width, onStart: () => waiting.shift()() })
+  const readClock = startClock(pids)
+  const end = performance.now() + seconds * 1000
+  const sending = inParallel(width, async () => {
+    for (let begun = performance.now(); begun < end; begun = performance.now()) {
+      await Promise.all([new Promise((resolve) => waiting.push(resolve)), queue.send()])
+      latencies.push(performance.now() - begun)
+    }
+  })
+  await Promise.race([sending, working])
+  return { ...readClock(latencies.length), p99: Float64Array.from(latencies).sort()[Math.floor(latencies.length * 0.99)] }
+}
+
+process.on('message', async ({ row, target, pids, jobs, seconds }) => {
   const clients = await inParallel(row.clients, () => (target.sdk ? millpond(target) : bullmq(target)))
   const queues = []
   for (const client of clients) queues.push(...(await inParallel(row.queues, (index) => client.open(`bench-${index}`))))
   const unit = row.bulk ?? row.width
   const [warmUp, count] = [jobs * WARM_UP_SHARE, jobs].map((size) => Math.ceil(size / unit) * unit)
-  const result = await (row.works ? work : send)(queues, row, { warmUp, count, pids })
+  const result = await { send, work, sustain }[row.load](queues, row, { warmUp, count, seconds, pids })
   await Promise.all(clients.map((client) => client.close()))
   process.send(result)
 })

@@ -46,7 +46,7 @@ pub(crate) struct ServeArguments {
     #[command(flatten)]
     pub(crate) database: DatabaseArguments,
 
-    /// Wait this long at startup for PostgreSQL to accept connections [default: exit at once]
+    /// Wait this long at startup for PostgreSQL to accept connections, and for another server's migration [default: exit at once]
     #[arg(long, env = "MILLPOND_WAIT_FOR_DATABASE", value_name = "DURATION", value_parser = value::duration)]
     pub(crate) wait_for_database: Option<Duration>,
 
@@ -81,6 +81,10 @@ pub(crate) struct ServeArguments {
     /// Maximum connections to PostgreSQL, at least 6 [default: 14, or 6 for an attached server]
     #[arg(long, env = "MILLPOND_MAX_DATABASE_CONNECTIONS", value_name = "COUNT")]
     max_database_connections: Option<usize>,
+
+    /// Environments that can commit at once, up to 256; above 4, --max-database-connections defaults to COUNT + 10 [default: 4]
+    #[arg(long, env = "MILLPOND_WRITERS", value_name = "COUNT")]
+    writers: Option<usize>,
 
     #[command(flatten)]
     pub(crate) logging: LogArguments,
@@ -304,6 +308,7 @@ impl ServeArguments {
             paused: self.paused,
             trust_database_clock: self.trust_database_clock,
             max_database_connections: self.max_database_connections,
+            writers: self.writers,
             max_connections: self.max_connections,
             clients: ClientLimits {
                 connections: self.max_client_connections,

@@ -37,7 +37,10 @@ impl Prepared {
         store: Opened,
         clock: Option<Arc<dyn Clock>>,
     ) -> anyhow::Result<Self> {
-        let engine_settings = settings.quotas.apply_to(EngineSettings::default());
+        let mut engine_settings = settings.quotas.apply_to(EngineSettings::default());
+        engine_settings.writer_threads = settings.writers;
+        // On PostgreSQL most commits follow a read, which a distant database delays just as much.
+        engine_settings.reader_threads = engine_settings.reader_threads.max(settings.writers / 2);
         let holding: HashMap<_, _> =
             settings.regions.iter().map(RegionSettings::holding_environment).collect();
         let engine = Engine::start_with_overrides(

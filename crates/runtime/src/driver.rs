@@ -17,6 +17,7 @@ mod slot;
 mod survey;
 mod timer;
 mod turn;
+mod writers;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,15 +40,16 @@ use clock_check::ClockCheck;
 pub use clock_check::{CLOCKS_DISAGREE, agrees_with_reference};
 use counters::Counters;
 pub use counters::{EngineMetrics, EngineStats, ExternalRefused, Failures};
-pub use in_place::Round;
+pub use in_place::{Round, Wait};
 pub(crate) use open::finished;
-use pools::{Pools, WriteJob};
+use pools::Pools;
 pub(crate) use pools::{ReadJob, ReadWork};
 use slot::Mail;
 pub(crate) use slot::Slot;
 use survey::ClosedSurveys;
 pub use survey::{Conditions, Survey, SurveyPage};
 use timer::Timer;
+use writers::Writers;
 
 /// Locks a mutex, ignoring poisoning. The thread that panicked discards the environment whose data the mutex
 /// guards (`survive_panic` in `open.rs`).
@@ -73,7 +75,7 @@ pub(crate) struct Shared {
     pub(crate) catalogue: Catalogue,
     slots: Mutex<HashMap<Box<str>, Arc<Slot>>>,
     run: Sender<Arc<Slot>>,
-    writers: Vec<Sender<WriteJob>>,
+    pub(crate) writers: Writers,
     readers: Sender<ReadJob>,
     /// A dedicated thread for claims, so that they do not block plain reads.
     claimer: Sender<ReadJob>,
@@ -92,7 +94,7 @@ impl Shared {
         factory: Arc<dyn StoreFactory>,
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
-        let pools = Pools::new(&settings);
+        let pools = Pools::new();
         let shared = Arc::new(Self {
             settings,
             overrides: overrides.environments,
@@ -106,7 +108,7 @@ impl Shared {
             closed: ClosedSurveys::default(),
             slots: Mutex::new(HashMap::new()),
             run: pools.run.0.clone(),
-            writers: pools.writers.iter().map(|(sender, _)| sender.clone()).collect(),
+            writers: Writers::spawn(settings.writer_threads),
             readers: pools.readers.0.clone(),
             claimer: pools.claimer.0.clone(),
             timer: Timer::default(),
@@ -272,13 +274,6 @@ impl Shared {
         for receiver in closed {
             // An error means that the slot is gone, and so closed.
             let _ = receiver.await;
-        }
-    }
-
-    fn write(&self, slot: &Slot, job: WriteJob) {
-        if let Some(writer) = self.writers.get(slot.writer) {
-            // The threads live as long as the engine: the channel cannot be closed.
-            let _ = writer.send(job);
         }
     }
 

@@ -42,7 +42,7 @@ pub use commit::{CommitFailure, commit};
 use driver::Shared;
 pub use driver::{
     BackupProgress, CLOCKS_DISAGREE, Conditions, EngineMetrics, EngineStats, ExternalRefused, Failures,
-    Round, Survey, SurveyPage, agrees_with_reference,
+    Round, Survey, SurveyPage, Wait, agrees_with_reference,
 };
 pub use environment::PushNotice;
 pub use error::EngineError;
@@ -279,6 +279,12 @@ impl Engine {
     #[must_use]
     pub fn metrics(&self) -> EngineMetrics {
         self.shared.metrics()
+    }
+
+    /// Returns how long each writer thread has been busy since the engine started.
+    #[must_use]
+    pub fn writer_busy_times(&self) -> Vec<std::time::Duration> {
+        self.shared.writers.busy_times()
     }
 
     /// Returns the number of SQL writes to jobs that were skipped because the job had changed since the statement.

@@ -12,7 +12,7 @@ pub struct EngineSettings {
     pub environment: EnvironmentSettings,
     /// The number of threads that apply commands, shared by all environments. Default: 2.
     pub apply_threads: usize,
-    /// The number of threads that commit. An open environment always uses the same one. Default: 4.
+    /// The number of threads that commit, each for one environment at a time. Default: 4.
     pub writer_threads: usize,
     /// The number of threads that read from stores, shared by all environments. Default: 2.
     pub reader_threads: usize,

@@ -33,6 +33,7 @@ use crate::regions::Regions;
 use crate::request::Observer;
 use crate::routes::envelope;
 use crate::routes::handlers::jobs::groups;
+use crate::routes::in_place::Relief;
 use crate::runtime_cache::RuntimeCache;
 use crate::shutdown::ShutdownWatch;
 
@@ -55,6 +56,7 @@ pub struct App {
     /// `None` if push delivery is disabled.
     pub(crate) pushes: Option<Arc<dyn Pushes>>,
     pub(crate) reads: Reads,
+    pub(crate) relief: Relief,
     pub(crate) combined: combined::Results,
     /// The default environment's runtime cache, or `None` if it is disabled.
     pub(crate) runtime_cache: Option<Arc<RuntimeCache>>,
@@ -96,6 +98,7 @@ impl App {
             payloads: Payloads::default(),
             pushes: None,
             reads: Reads::default(),
+            relief: Relief::default(),
             combined: combined::Results::default(),
             runtime_cache: None,
             sends_mail: false,

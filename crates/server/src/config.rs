@@ -78,6 +78,8 @@ pub struct RawSettings {
     pub trust_database_clock: bool,
     /// The maximum number of connections to PostgreSQL. By default it depends on the kind of server.
     pub max_database_connections: Option<usize>,
+    /// The number of threads that commit: 1 to 256. Default: 4.
+    pub writers: Option<usize>,
     /// The maximum number of open connections.
     pub max_connections: usize,
     /// Limits per client address.
@@ -183,6 +185,7 @@ impl Default for RawSettings {
             paused: false,
             trust_database_clock: false,
             max_database_connections: None,
+            writers: None,
             max_connections: CONNECTIONS,
             clients: ClientLimits::default(),
             metrics_queues: METRICS_QUEUES,
@@ -248,6 +251,8 @@ pub struct Settings {
     pub trust_database_clock: bool,
     /// The maximum number of connections to PostgreSQL: 6 to 1,000.
     pub max_database_connections: Option<usize>,
+    /// The number of threads that commit.
+    pub writers: usize,
     /// The maximum number of open connections: 1 to [`CONNECTIONS_MAX`].
     pub max_connections: usize,
     /// Limits per client address.
@@ -357,6 +362,10 @@ impl RawSettings {
             .map_err(SettingsError::DefaultEnvironment)?;
         let (least, most) = (RUNTIME_CACHE_BYTES_MIN, RUNTIME_CACHE_BYTES_MAX);
         let cache_bytes = |bytes| check_range("runtime-cache", bytes, least, most);
+        let max_database_connections =
+            self.max_database_connections.map(check_database_connections).transpose()?;
+        let writers =
+            check_writers(self.writers, max_database_connections.filter(|_| self.database.is_some()))?;
         Ok(Settings {
             listen,
             backup_dir: self.backup_dir.unwrap_or_else(|| self.data_dir.join(BACKUPS)),
@@ -370,10 +379,8 @@ impl RawSettings {
             assume_restart: self.assume_restart,
             paused: self.paused,
             trust_database_clock: self.trust_database_clock,
-            max_database_connections: self
-                .max_database_connections
-                .map(check_database_connections)
-                .transpose()?,
+            max_database_connections: max_database_connections.or_else(|| connections_for(writers)),
+            writers,
             max_connections: check_range("max-connections", self.max_connections, 1, CONNECTIONS_MAX)?,
             clients: self.clients.check()?,
             metrics_queues: check_range("metrics-queues", self.metrics_queues, 0, METRICS_QUEUES_MAX)?,
@@ -409,6 +416,20 @@ pub fn parse_listen(text: &str) -> Result<SocketAddr, SettingsError> {
 
 fn check_database_connections(most: usize) -> Result<usize, SettingsError> {
     check_range("max-database-connections", most, 6, 1_000)
+}
+
+fn check_writers(writers: Option<usize>, connections: Option<usize>) -> Result<usize, SettingsError> {
+    /// The connections that a server keeps outside its pool.
+    const DEDICATED: usize = 4;
+    let Some(writers) = writers else { return Ok(EngineSettings::default().writer_threads) };
+    check_range("writers", writers, 1, 256)?;
+    let most = connections.map_or(writers, |connections| connections - DEDICATED);
+    check_range("writers (with this max-database-connections)", writers, 1, most)
+}
+
+/// Returns the default connection limit of a server with extra writers, each of which needs a connection.
+fn connections_for(writers: usize) -> Option<usize> {
+    (writers > EngineSettings::default().writer_threads).then_some(writers + 10)
 }
 
 fn check_range(name: &'static str, value: usize, least: usize, most: usize) -> Result<usize, SettingsError> {
@@ -571,5 +592,17 @@ mod tests {
         let core = EngineSettings::default().environment.core;
         assert_eq!((unlimited.queues, unlimited.messages), (core.queues, core.messages));
         assert_eq!(unlimited.dedup_keys, u64::MAX);
+    }
+
+    #[test]
+    fn writers_fit_a_given_connection_limit_and_raise_the_default_one() {
+        assert_eq!(check_writers(None, Some(6)).ok(), Some(4));
+        assert_eq!(check_writers(Some(10), Some(14)).ok(), Some(10));
+        for (writers, connections) in [(0, None), (257, None), (11, Some(14))] {
+            let refused =
+                check_writers(Some(writers), connections).expect_err("it is out of range").to_string();
+            assert!(refused.starts_with("writers") && refused.contains(&writers.to_string()), "{refused}");
+        }
+        assert_eq!([4, 16].map(connections_for), [None, Some(26)]);
     }
 }

@@ -88,6 +88,10 @@ impl Metrics {
                 text.sample(&names::BUILD_INFO, &[("version", env!("CARGO_PKG_VERSION"))], 1);
                 http.write(&mut text);
                 write_engine(&engine.metrics(), &mut text);
+                text.begin(&names::WRITER_BUSY);
+                for (writer, busy) in engine.writer_busy_times().iter().enumerate() {
+                    text.sample(&names::WRITER_BUSY, &[("writer", &writer.to_string())], busy.as_secs_f64());
+                }
                 text.only(&names::EXTERNAL_SKIPPED, engine.external_skipped());
                 write_vacuum_blocker(engine.vacuum_blocker(), &mut text);
                 write_cache(&cache, &mut text);

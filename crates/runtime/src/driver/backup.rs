@@ -104,7 +104,7 @@ impl Slot {
         }
         for job in jobs {
             let (slot, opening) = (Arc::clone(self), state.opening);
-            shared.write(self, WriteJob { slot, opening, work: WriteWork::Copy(job) });
+            shared.writers.queue(WriteJob { slot, opening, work: WriteWork::Copy(job) });
         }
     }
 }

@@ -91,8 +91,7 @@ impl Shared {
         if !known.names.contains(environment) {
             return Err(known.deletions);
         }
-        let writer = slots.len() % self.writers.len().max(1);
-        let slot = Arc::new(Slot::new(environment, writer, Arc::downgrade(self)));
+        let slot = Arc::new(Slot::new(environment, Arc::downgrade(self)));
         slots.insert(environment.into(), Arc::clone(&slot));
         Ok(slot)
     }

@@ -34,7 +34,7 @@ impl Slot {
             Ok(stats) => stats.space_low,
             Err(error) => {
                 if let Some(lasted) = outage.failed(now) {
-                    tracing::warn!(target: LOG_TARGET, environment = %self.name, error = error.detail(), ?lasted, "cannot check free space");
+                    tracing::warn!(target: LOG_TARGET, environment = %self.name, error = error.detail(), ?lasted, "the store's maintenance failed; cannot check free space");
                 }
                 return None;
             }

@@ -50,7 +50,7 @@ pub struct EngineMetrics {
     pub commit_flush: HistogramReading,
     /// The number of commands per commit.
     pub commit_commands: HistogramReading,
-    /// The current queue length of each writer thread.
+    /// Each writer thread's even share of the currently queued jobs.
     pub writer_jobs: Vec<u64>,
     /// Environments currently open.
     pub environments_open: u64,
@@ -269,7 +269,7 @@ impl Shared {
             commit_duration: counters.commit_duration.read(),
             commit_flush: counters.commit_flush.read(),
             commit_commands: counters.commit_commands.read(),
-            writer_jobs: self.writers.iter().map(|writer| number(writer.len())).collect(),
+            writer_jobs: self.writers.backlogs(&slots),
             environments_open: number(slots.iter().filter(|slot| slot.is_open()).count()),
             environments_failed: number(slots.iter().filter(|slot| slot.has_failed()).count()),
             reopened: counters.reopened.load(Ordering::Acquire),

@@ -9,6 +9,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::lock;
 use super::pools::{ReadJob, WriteJob};
@@ -16,9 +17,20 @@ use super::slot::Slot;
 
 /// Enough for the intake, some rows and the commit. Whatever follows is probably other callers' work.
 const OPERATIONS_MAX: usize = 3;
+/// The longest commit that counts as [`Wait::Brief`].
+pub(super) const BRIEF_MAX: Duration = Duration::from_micros(500);
 
 thread_local! {
     static GATHERING: RefCell<Option<Round>> = const { RefCell::new(None) };
+}
+
+/// How long a round's I/O is likely to take.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Wait {
+    /// The store is on a local disk, and its last commit took so little that a thread switch would be noticeable.
+    Brief,
+    /// Anything else.
+    Long,
 }
 
 /// The I/O that a turn leaves to its own thread.
@@ -86,8 +98,8 @@ impl Round {
     }
 
     /// Starts the commands. If their environment was idle, passes their I/O to `block`, which must call it where it may
-    /// block for as long as the store takes.
-    pub fn run_in_place(mut self, block: impl FnOnce(&mut dyn FnMut())) {
+    /// block for as long as the store takes. For [`Wait::Long`], that is outside any async runtime.
+    pub fn run_in_place(mut self, block: impl Fn(Wait, &mut dyn FnMut())) {
         let Some(shared) = self.submitted.as_ref().and_then(|(slot, _)| slot.shared.upgrade()) else {
             return;
         };
@@ -97,8 +109,14 @@ impl Round {
         };
         let Some((slot, _)) = self.submitted.take_if(is_due) else { return };
         let mut kept = slot.run_keeping();
-        if matches!(kept, Kept::Commit | Kept::Read(_)) {
-            block(&mut || millpond_store::blocking::allow(|| slot.finish_kept(std::mem::take(&mut kept))));
+        if !matches!(kept, Kept::Commit | Kept::Read(_)) {
+            return;
+        }
+        if slot.commits_briefly.load(Ordering::Relaxed) {
+            slot.finish_kept(kept, |io| block(Wait::Brief, io));
+        } else {
+            let mut finish = || slot.finish_kept(std::mem::take(&mut kept), |io| io());
+            block(Wait::Long, &mut || millpond_store::blocking::allow(&mut finish));
         }
     }
 }
@@ -127,15 +145,18 @@ impl Slot {
         }
     }
 
-    fn finish_kept(self: &Arc<Self>, mut kept: Kept) {
+    fn finish_kept(self: &Arc<Self>, mut kept: Kept, block: impl Fn(&mut dyn FnMut())) {
         for done in 1..=OPERATIONS_MAX {
             match kept {
                 Kept::Refused | Kept::Offered => return,
                 Kept::Commit => {
-                    self.write_kept();
+                    block(&mut || self.write_kept());
                     break;
                 }
-                Kept::Read(job) => _ = job.run(),
+                Kept::Read(job) => {
+                    let mut job = Some(job);
+                    block(&mut || _ = job.take().map(ReadJob::run));
+                }
             }
             if done == OPERATIONS_MAX {
                 break;

@@ -1,4 +1,4 @@
-//! The apply, writer and reader thread pools. The threads exit when the engine is dropped.
+//! The jobs of writers and readers, and the apply and reader threads. The threads exit when the engine is dropped.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use crate::commit::{CommitFailure, commit};
 use crate::driver::backup::CopyJob;
 use crate::driver::counters::{Committed, ExternalRefused};
+use crate::driver::in_place::BRIEF_MAX;
 use crate::driver::lock;
 use crate::driver::slot::{Event, Slot};
 use crate::environment::ReadId;
@@ -84,32 +85,19 @@ type Channel<T> = (Sender<T>, Receiver<T>);
 
 pub(crate) struct Pools {
     pub(crate) run: Channel<Arc<Slot>>,
-    pub(crate) writers: Vec<Channel<WriteJob>>,
     pub(crate) readers: Channel<ReadJob>,
     pub(crate) claimer: Channel<ReadJob>,
 }
 
 impl Pools {
-    pub(crate) fn new(settings: &EngineSettings) -> Self {
-        let writers = (0..settings.writer_threads.max(1)).map(|_| unbounded()).collect();
-        Self { run: unbounded(), writers, readers: unbounded(), claimer: unbounded() }
+    pub(crate) fn new() -> Self {
+        Self { run: unbounded(), readers: unbounded(), claimer: unbounded() }
     }
 
     pub(crate) fn spawn(self, settings: &EngineSettings) {
         for _ in 0..settings.apply_threads.max(1) {
             let receiver = self.run.1.clone();
             start("apply", move || receiver.iter().for_each(|slot| slot.run_queued()));
-        }
-        for (_, receiver) in self.writers {
-            start("writer", move || {
-                for job in &receiver {
-                    let slot = Arc::clone(&job.slot);
-                    slot.write_kept();
-                    job.run();
-                    // If another commit is waiting, leave the turn to an apply thread.
-                    if receiver.is_empty() { slot.run_here() } else { slot.queue() }
-                }
-            });
         }
         for _ in 0..settings.reader_threads.max(1) {
             let receiver = self.readers.1.clone();
@@ -172,7 +160,7 @@ fn run_write(job: WriteJob) {
             // Requeue the copy behind the waiting commits.
             if let (Some(left), Some(shared)) = (left, job.slot.shared.upgrade()) {
                 let (slot, opening) = (Arc::clone(&job.slot), job.opening);
-                shared.write(&job.slot, WriteJob { slot, opening, work: WriteWork::Copy(left) });
+                shared.writers.queue(WriteJob { slot, opening, work: WriteWork::Copy(left) });
             }
             return;
         }
@@ -201,10 +189,14 @@ fn timed_commit(
     let Some(shared) = slot.shared.upgrade() else { return commit(store, changes) };
     let begun = shared.clock.read().monotonic;
     commit(store, changes)?;
+    let took = shared.clock.read().monotonic.saturating_sub(begun);
+    let flush = store.last_flush();
+    // Only a store that flushes a disk itself reports that.
+    slot.commits_briefly.store(flush.is_some() && took <= BRIEF_MAX, Ordering::Relaxed);
     shared.counters.committed(&Committed {
         waited: begun.saturating_sub(handed_over_at),
-        took: shared.clock.read().monotonic.saturating_sub(begun),
-        flush: store.last_flush(),
+        took,
+        flush,
         rows: changes.row_count(),
         commands,
         external_refused: ExternalRefused::of(changes),

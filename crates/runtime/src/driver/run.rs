@@ -250,7 +250,7 @@ impl Slot {
                     let job = WriteJob { slot, opening, work };
                     let left = if is_oldest { state.kept.offer_commit(self, job) } else { Some(job) };
                     if let Some(job) = left {
-                        shared.write(self, job);
+                        shared.writers.queue(job);
                     }
                 }
                 Action::Push(notice) => shared.notify_pushers(&self.name, notice),

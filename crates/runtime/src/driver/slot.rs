@@ -26,6 +26,7 @@ use crate::driver::in_place::Kept;
 use crate::driver::pools::{ReadJob, WriteJob};
 use crate::driver::survey::{Asked, Seen};
 use crate::driver::turn::Turn;
+use crate::driver::writers::WriteQueue;
 use crate::driver::{WeakShared, lock};
 use crate::environment::{Environment, EnvironmentAnswer, Leftovers, ReadId, Ticket};
 use crate::{Answer, EngineError, EngineSettings};
@@ -166,13 +167,15 @@ const STORED_BYTES: usize = 4 * 1024 * 1024;
 
 pub(crate) struct Slot {
     pub(crate) name: Box<str>,
-    pub(crate) writer: usize,
+    pub(crate) writes: Mutex<WriteQueue>,
     pub(crate) shared: WeakShared,
     pub(crate) inbox: Mutex<Inbox>,
     pub(crate) state: Mutex<State>,
     pub(crate) store: Mutex<Option<(u64, Box<dyn Store>)>>,
     /// The commit that a caller is about to write itself. It stays locked until the commit has ended.
     pub(crate) kept_commit: Mutex<Option<WriteJob>>,
+    /// Whether the last commit was [brief](super::Wait::Brief).
+    pub(crate) commits_briefly: AtomicBool,
     pub(crate) readers: Mutex<Vec<(u64, Box<dyn StoreReader>)>>,
     /// The bytes stored since free space was last measured.
     unmeasured: AtomicUsize,
@@ -206,7 +209,7 @@ impl fmt::Debug for Slot {
 }
 
 impl Slot {
-    pub(crate) fn new(name: &str, writer: usize, shared: WeakShared) -> Self {
+    pub(crate) fn new(name: &str, shared: WeakShared) -> Self {
         let state = State {
             phase: Phase::Closed,
             callers: HashMap::new(),
@@ -222,12 +225,13 @@ impl Slot {
         };
         Self {
             name: name.into(),
-            writer,
+            writes: Mutex::default(),
             shared,
             inbox: Mutex::new(Inbox::default()),
             state: Mutex::new(state),
             store: Mutex::new(None),
             kept_commit: Mutex::new(None),
+            commits_briefly: AtomicBool::new(false),
             readers: Mutex::new(Vec::new()),
             unmeasured: AtomicUsize::new(0),
             turn: Turn::new(),

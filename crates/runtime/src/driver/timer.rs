@@ -146,7 +146,7 @@ pub(super) fn look_after_slots(shared: &Arc<Shared>) {
         match &state.phase {
             Phase::Open(_) => {
                 drop(state);
-                shared.write(&slot, WriteJob { slot: Arc::clone(&slot), opening, work: WriteWork::Space });
+                shared.writers.queue(WriteJob { slot: Arc::clone(&slot), opening, work: WriteWork::Space });
                 open.push((idle, opening, slot));
             }
             Phase::Failed(_) => {

@@ -12,3 +12,4 @@ mod failures;
 mod lifecycle;
 mod responses;
 mod rounds;
+mod writers;

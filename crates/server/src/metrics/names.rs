@@ -74,7 +74,9 @@ pub(super) const COMMIT_FLUSH: Family = family(
     "Seconds that a commit spends writing and flushing its log.",
 );
 pub(super) const WRITER_JOBS: Family =
-    family("millpond_writer_jobs", Gauge, "Queued commits and free-space checks, by writer thread.");
+    family("millpond_writer_jobs", Gauge, "Queued commits and free-space checks, divided among the writers.");
+pub(super) const WRITER_BUSY: Family =
+    family("millpond_writer_busy_seconds_total", Counter, "Seconds that a writer thread has been busy.");
 pub(super) const ENVIRONMENTS: Family = family(
     "millpond_environments",
     Gauge,

@@ -99,7 +99,9 @@ impl Page {
 
     /// Returns the changes since `before`, except in metrics that depend on elapsed time.
     fn changes_since(&self, before: &Self) -> BTreeMap<String, f64> {
-        let passes = |key: &str| key.starts_with("process_") || key.contains("_seconds_sum");
+        let passes = |key: &str| {
+            key.starts_with("process_") || key.contains("_seconds_sum") || key.contains("_busy_seconds")
+        };
         let values = self.values.iter().filter(|(key, _)| !passes(key));
         let changes =
             values.map(|(key, value)| (key.clone(), value - before.values.get(key).unwrap_or(&0.0)));

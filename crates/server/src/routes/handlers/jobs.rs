@@ -62,7 +62,7 @@ async fn submit<T>(app: &App, target: &Target<'_>, request: Request<T>) -> Resul
 }
 
 async fn submit_in_place<T>(app: &App, target: &Target<'_>, request: Request<T>) -> Result<T, ApiError> {
-    in_place(submit(app, target, request)).await
+    in_place(app, submit(app, target, request)).await
 }
 
 /// Returns `page_token` and `page_size`. In these lists a token is the last name of the previous page.

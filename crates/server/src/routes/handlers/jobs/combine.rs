@@ -53,7 +53,7 @@ pub(crate) async fn combine(
         .into_iter()
         .map(|call| Box::pin(combined::serve(app, target, &head, call, jobs_per_fetch)))
         .collect();
-    let text = render(Phases::engine(in_place(join_all(served))).await).await?;
+    let text = render(Phases::engine(in_place(app, join_all(served))).await).await?;
     for mut permit in share {
         drop(permit.split(permit.num_permits().saturating_sub(text.len().div_ceil(1 << 10))));
         collected.hold(text.len(), permit);

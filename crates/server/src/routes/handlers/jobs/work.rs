@@ -40,13 +40,14 @@ pub(crate) async fn fetch(
     let (completed, answer) = if let Some(settle) = job_input::completions(&body, &fetch)? {
         let (settle, fetch) =
             (requests::settle_jobs(queue.clone(), settle), requests::fetch_jobs(queue.clone(), fetch));
-        let (ids, answer) = in_place(app.submit_both(&target.environment, settle, fetch)).await?;
+        let (ids, answer) = in_place(app, app.submit_both(&target.environment, settle, fetch)).await?;
         (Some(ids), answer)
     } else if wait.is_zero() {
         (
             None,
             Some(
-                in_place(app.submit(&target.environment, requests::fetch_jobs(queue.clone(), fetch))).await?,
+                in_place(app, app.submit(&target.environment, requests::fetch_jobs(queue.clone(), fetch)))
+                    .await?,
             ),
         )
     } else if is_combined() {
