@@ -56,6 +56,8 @@ pub(crate) struct RedoLog {
     /// `None` until the first record.
     file: Option<Arc<dyn RedoFile>>,
     file_bytes: usize,
+    /// Whether the file starts with a record, which may have been cleared since.
+    is_written: bool,
     records: Vec<u8>,
     /// The offset of the last record.
     last: usize,
@@ -79,6 +81,7 @@ impl RedoLog {
             capacity,
             file: None,
             file_bytes: 0,
+            is_written: false,
             records: Vec::new(),
             last: 0,
             rows: 0,
@@ -119,6 +122,7 @@ impl RedoLog {
         commit: CommitSequence,
         body: &Body,
     ) -> io::Result<()> {
+        self.is_written = true;
         self.last = self.records.len();
         self.rows += body.rows;
         self.origin.put_record(&mut self.records, commit, &body.bytes);
@@ -137,6 +141,24 @@ impl RedoLog {
         self.records = Vec::new();
         self.rows = 0;
         self.statements.clear();
+    }
+
+    /// Returns whether the log is empty, but its file still starts with a record.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.is_written && self.records.is_empty()
+    }
+
+    /// Invalidates the file of a stale log, unless another process has taken the database over. Its records would otherwise
+    /// be replayed on an older copy of the database that an operator puts in place to undo them.
+    pub(crate) fn invalidate(&mut self, locked: &Connection) -> Result<(), Error> {
+        self.is_written = false;
+        if let Some(file) = &self.file
+            && Origin::read(locked)?.0 == self.origin
+            && let Err(error) = file.write_at(&[0], 0)
+        {
+            tracing::warn!(%error, path = %self.path.display(), "cannot invalidate the applied records of the redo log");
+        }
+        Ok(())
     }
 
     /// Removes the file of an empty log, unless another process has taken the database over.

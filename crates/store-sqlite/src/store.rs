@@ -183,6 +183,7 @@ impl SqliteStore {
             // The log still has its records, so a reader may have begun a transaction.
             writer.roll_back();
         }
+        writer.invalidate_stale_log().map_err(before_commit("invalidating the redo log"))?;
         let mut shrinker = self.shrinker;
         let usage = self.usage(writer);
         let known = || usage.known().map_err(before_commit("counting pages"));

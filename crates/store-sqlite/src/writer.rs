@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use millpond_rules::ChangeSet;
 use millpond_rules::id::CommitSequence;
 use millpond_store::{CopyProgress, Resolution, StoreError, StoreErrorKind};
-use rusqlite::{Connection, Error, params};
+use rusqlite::{Connection, Error, TransactionBehavior, params};
 
 use crate::checkpoint::{Checkpointer, Log};
 use crate::connection::set;
@@ -148,6 +148,16 @@ impl Writer {
             }
             result => result.map(drop),
         }
+    }
+
+    /// See [`RedoLog::invalidate`].
+    pub(crate) fn invalidate_stale_log(&mut self) -> Result<(), Error> {
+        if !self.redo.is_stale() {
+            return Ok(());
+        }
+        let locked = self.connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+        self.redo.invalidate(&locked)?;
+        locked.rollback()
     }
 
     /// Claims the number of a lost commit on a new connection. The old connection stays open until then to

@@ -163,3 +163,21 @@ fn reads_beside_commits_see_whole_commits_and_every_acknowledged_one() {
         }
     });
 }
+
+#[test]
+fn applied_records_are_not_replayed_on_an_older_copy_of_the_database() {
+    let directory = new_directory();
+    let mut owner = Owner::open(&open(directory.path()));
+    let (path, copy) = (database(directory.path()), directory.path().join("copy"));
+    owner.send([delivery(1)]);
+    owner.store.stats().unwrap();
+    Connection::open(&path).unwrap().execute("vacuum into ?1", [copy.to_str()]).unwrap();
+    owner.remove([1]);
+    owner.store.stats().unwrap();
+    drop(owner);
+    for extension in ["sqlite-shm", "sqlite-wal"] {
+        fs::remove_file(path.with_extension(extension)).unwrap();
+    }
+    fs::rename(copy, path).unwrap();
+    assert_eq!(Owner::open(&open(directory.path())).delivery(1), Some(delivery(1)));
+}
