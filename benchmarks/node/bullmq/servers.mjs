@@ -44,7 +44,7 @@ export async function startCluster() {
 async function createDatabase(cluster) {
   const url = await cluster.createDatabase()
   // Autovacuum would otherwise process it during a later measurement.
-  const drop = () => query(cluster.url, `drop database ${new URL(url).pathname.slice(1)} with (force)`)
+  const drop = () => query(cluster.url, `drop database ${new URL(url).pathname.slice(1)}`)
   return { url, drop }
 }
 

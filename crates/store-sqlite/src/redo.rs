@@ -56,7 +56,7 @@ pub(crate) struct RedoLog {
     /// `None` until the first record.
     file: Option<Arc<dyn RedoFile>>,
     file_bytes: usize,
-    /// Whether the file starts with a record, which may have been cleared since.
+    /// Whether the file may start with a record, of this owner or the one before.
     is_written: bool,
     records: Vec<u8>,
     /// The offset of the last record.
@@ -75,13 +75,13 @@ impl RedoLog {
         capacity: usize,
     ) -> Result<Self, Error> {
         Ok(Self {
+            is_written: files.may_exist(&path_of(database)),
             files,
             path: path_of(database),
             origin: Origin::read(connection)?.0,
             capacity,
             file: None,
             file_bytes: 0,
-            is_written: false,
             records: Vec::new(),
             last: 0,
             rows: 0,
@@ -152,8 +152,8 @@ impl RedoLog {
     /// be replayed on an older copy of the database that an operator puts in place to undo them.
     pub(crate) fn invalidate(&mut self, locked: &Connection) -> Result<(), Error> {
         self.is_written = false;
-        if let Some(file) = &self.file
-            && Origin::read(locked)?.0 == self.origin
+        let Some(file) = &self.file else { return self.remove(locked) };
+        if Origin::read(locked)?.0 == self.origin
             && let Err(error) = file.write_at(&[0], 0)
         {
             tracing::warn!(%error, path = %self.path.display(), "cannot invalidate the applied records of the redo log");

@@ -1,4 +1,4 @@
-//! An environment's commit waits for a writer only while all of them are busy.
+//! An environment's commit waits for those of others only while all writers are busy.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Commits a request's commands on the request's own thread, when its environment is idle.
 //!
-//! Other threads take over the runtime's tasks meanwhile, so a stalled store holds up only this connection. No
+//! Other threads take over the runtime's tasks meanwhile, so a stalled store does not stop the server. No
 //! timeout or cancellation can interrupt it, so this is for handlers that have nothing else to wait for.
 
 use std::pin::pin;
@@ -43,6 +43,8 @@ pub(crate) async fn in_place<F: Future>(app: &App, calls: F) -> F::Output {
 
 /// Lets one async worker block without the thread switches of `block_in_place`. The other workers may all be asleep, with
 /// none polling the sockets, so a thread wakes one a little later. It starts at the first request.
+///
+/// A task that has just yielded on the blocked worker cannot be stolen, and waits with it.
 #[derive(Default)]
 pub(crate) struct Relief(OnceLock<Option<SyncSender<()>>>);
 

@@ -166,6 +166,10 @@ fn reads_beside_commits_see_whole_commits_and_every_acknowledged_one() {
 
 #[test]
 fn applied_records_are_not_replayed_on_an_older_copy_of_the_database() {
+    [false, true].into_iter().for_each(undo_a_removal);
+}
+
+fn undo_a_removal(is_recovered: bool) {
     let directory = new_directory();
     let mut owner = Owner::open(&open(directory.path()));
     let (path, copy) = (database(directory.path()), directory.path().join("copy"));
@@ -173,6 +177,10 @@ fn applied_records_are_not_replayed_on_an_older_copy_of_the_database() {
     owner.store.stats().unwrap();
     Connection::open(&path).unwrap().execute("vacuum into ?1", [copy.to_str()]).unwrap();
     owner.remove([1]);
+    if is_recovered {
+        drop(owner);
+        owner = Owner::open(&open(directory.path()));
+    }
     owner.store.stats().unwrap();
     drop(owner);
     for extension in ["sqlite-shm", "sqlite-wal"] {
