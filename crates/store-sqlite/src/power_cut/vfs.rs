@@ -59,7 +59,9 @@ unsafe extern "C" fn open(
     // Safety: SQLite passes memory for a `Handle`, and a C string.
     unsafe {
         (*file).pMethods = std::ptr::null();
-        let Some((medium, path)) = disk_of(path) else { return ffi::SQLITE_CANTOPEN };
+        // A file without a name, such as a large statement's journal, is temporary and gets a disk of its own.
+        let disk = if path.is_null() { Some((Arc::default(), String::new())) } else { disk_of(path) };
+        let Some((medium, path)) = disk else { return ffi::SQLITE_CANTOPEN };
         let found = {
             let mut medium = lock(&medium);
             let file = medium.open(&path, flags & ffi::SQLITE_OPEN_CREATE != 0);
