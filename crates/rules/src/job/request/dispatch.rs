@@ -14,7 +14,7 @@ use crate::command::WaiterId;
 use crate::id::QueueNumber;
 use crate::job::fetch::rate::holds::HoldScope;
 use crate::job::transaction::Transaction;
-use crate::job::{JobCommand as C, JobCommand, JobOutcome, JobQueueRow, Policy};
+use crate::job::{JobCommand as C, JobCommand, JobOutcome, JobQueueRow};
 use crate::outcome::Rejection;
 use crate::stamp::Stamp;
 use crate::state::Core;
@@ -158,12 +158,6 @@ impl Core {
             .queues
             .get(&number)
             .ok_or_else(|| Rejection::Unsuited { name: name.into(), wanted: "a job queue" })
-    }
-
-    /// Returns the policy of the job queue with this name.
-    #[must_use]
-    pub fn policy_of(&self, name: &str) -> Option<Policy> {
-        self.job_queue(name).ok().map(|queue| queue.policy)
     }
 
     pub(crate) fn name_of(&self, queue: QueueNumber) -> Box<str> {

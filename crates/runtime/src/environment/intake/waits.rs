@@ -5,7 +5,7 @@
 
 use millpond_rules::app::AppCommand;
 use millpond_rules::job::worker::WorkerCommand;
-use millpond_rules::job::{DeclareMode, JobAction, JobStep, JobTarget, NewJob, Policy};
+use millpond_rules::job::{DeclareMode, JobAction, JobStep, JobTarget};
 use millpond_rules::outcome::Rejection;
 use millpond_rules::{Command, Core, JobCommand, Outcome, planted};
 
@@ -25,7 +25,7 @@ pub(super) fn awaits(core: &Core, command: &Command) -> Awaits {
         | Command::Evidence(_)
         | Command::PurgeQueue { .. }
         | Command::Worker(WorkerCommand::List(..)) => Awaits::End,
-        Command::Job(command) => job_awaits(core, command),
+        Command::Job(command) => job_awaits(command),
         // SQL cannot cancel a topic's message, so groups and pushes have only sends to miss; see `may_miss`.
         Command::Lease(lease) if !core.is_group(&lease.queue) => Awaits::End,
         Command::Once(once) => awaits(core, &once.command),
@@ -34,26 +34,17 @@ pub(super) fn awaits(core: &Core, command: &Command) -> Awaits {
     }
 }
 
-fn job_awaits(core: &Core, command: &JobCommand) -> Awaits {
+/// Even a send that cannot conflict waits. Otherwise a `cancel_all_jobs` that committed before it would cancel its job.
+fn job_awaits(command: &JobCommand) -> Awaits {
     let of_step = |step: &JobStep| match step {
-        JobStep::Send(queue, job) if !may_conflict(core, queue, job) => Awaits::Nothing,
         JobStep::Settle(_, _, target) if target.is_fenced() => Awaits::Page,
         _ => Awaits::End,
     };
     match command {
-        JobCommand::Call(_, call) if !call.jobs.iter().any(|(queue, job)| may_conflict(core, queue, job)) => {
-            Awaits::Nothing
-        }
         JobCommand::Commit(steps) => steps.iter().map(of_step).max().unwrap_or(Awaits::Nothing),
         JobCommand::CreateQueue(..) | JobCommand::Report(..) | JobCommand::StoreSteps(..) => Awaits::Nothing,
         JobCommand::Declare(declare) if declare.mode != DeclareMode::Apply => Awaits::Nothing,
         JobCommand::Fetch(..) if planted!(FetchMissesSql) => Awaits::Nothing,
-        JobCommand::Flow(jobs) if !jobs.iter().any(|own| may_conflict(core, &own.queue, &own.job)) => {
-            Awaits::Nothing
-        }
-        JobCommand::Send(queue, jobs) if !jobs.iter().any(|job| may_conflict(core, queue, job)) => {
-            Awaits::Nothing
-        }
         // The end of a job can pass its key, its slot or its child to a fetch that is already waiting. Waiting also
         // keeps a completion in one commit with the fetch that comes with it.
         JobCommand::Settle(_, settle) => {
@@ -65,15 +56,6 @@ fn job_awaits(core: &Core, command: &JobCommand) -> Awaits {
         }
         _ => Awaits::End,
     }
-}
-
-/// Returns whether a new job can conflict with another. Under a policy, jobs without a key share the empty key.
-fn may_conflict(core: &Core, queue: &str, job: &NewJob) -> bool {
-    job.id.is_some()
-        || job.key.is_some()
-        || job.throttle.is_some()
-        || job.dedup_key.is_some()
-        || core.policy_of(queue) != Some(Policy::Standard)
 }
 
 /// Returns whether unread external commands could change an outcome: one that is empty, not found or a count.

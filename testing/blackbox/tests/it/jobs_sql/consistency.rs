@@ -19,7 +19,10 @@ fn requests_see_earlier_sql_commits() {
     world.create("singleton", &json!({"policy": "singleton"}));
     world.client.create_queue("plain", json!({})).expect("the queue is created");
     for round in 0..ROUNDS {
-        a_send_with_a_new_id_follows_earlier_cancellations_and_sends(&mut world, round);
+        let with_ids =
+            [1, 2].map(|number| json!({"id": format!("019b0000-0000-7000-800{number}-{round:012}")}));
+        a_plain_send_follows_earlier_cancellations_and_sends(&mut world, &with_ids);
+        a_plain_send_follows_earlier_cancellations_and_sends(&mut world, &[json!({}), json!({})]);
         a_completion_fetches_no_cancelled_job(&mut world);
         a_fetch_returns_no_deleted_job(&mut world);
         a_completion_passes_no_cancelled_job_to_a_long_poll(&mut world);
@@ -46,13 +49,12 @@ fn try_send(world: &mut World, queue: &str, job: &Value) -> Value {
     world.post(&format!("jobQueues/{queue}:send"), &json!({"jobs": [job]}))["results"][0].take()
 }
 
-/// The SDKs generate an ID for every job. It conflicts with nothing, but the job still depends on the intake.
-fn a_send_with_a_new_id_follows_earlier_cancellations_and_sends(world: &mut World, round: usize) {
-    let [spared, second] = [1, 2].map(|number| format!("019b0000-0000-7000-800{number}-{round:012}"));
+/// Such a job conflicts with nothing, whether an SDK or the server generates its ID, but it still depends on the intake.
+fn a_plain_send_follows_earlier_cancellations_and_sends(world: &mut World, jobs: &[Value; 2]) {
     world.sql.run("select millpond.cancel_all_jobs('q')");
-    world.send("q", &json!({"id": spared}));
+    let spared = world.send("q", &jobs[0]);
     let first = world.sql.value("insert into pgboss.job (name) values ('q') returning id");
-    world.send("q", &json!({"id": second}));
+    let second = world.send("q", &jobs[1]);
     for id in [spared, first, second] {
         assert_eq!(world.post("jobQueues/q:fetch", &json!({"wait": "20s"}))["jobs"][0]["id"], id);
     }
