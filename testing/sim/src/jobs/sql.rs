@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use millpond_rules::external::ExternalSend;
 use millpond_rules::id::{MessageId, Sequence};
-use millpond_rules::job::{ExternalJob, JobAction, JobState, NewJob};
+use millpond_rules::job::{ExternalJob, JobAction, JobState, JobStep};
 use millpond_rules::{Command, JobCommand, LeaseKey};
 use millpond_store::{AppTransactionError, MemoryAppTransaction};
 
@@ -38,15 +38,19 @@ impl Transaction {
     }
 }
 
-/// Checks at the response to a fetch, or to a send that can conflict, that it missed no earlier SQL commit. A response
+/// Checks at the response to a fetch or a send that it missed no earlier SQL commit. A response
 /// waits for every change before it, so the commands that it saw have left the stored intake.
 pub(super) fn check_read_your_writes(call: &Call, stored: &Stored) -> Verdict {
-    let can_conflict = |job: &NewJob| job.id.is_some() || job.key.is_some() || job.dedup_key.is_some();
     let follows_sql = match &call.request {
-        Command::Job(JobCommand::Fetch(..) | JobCommand::SendAfter(..)) => true,
-        Command::Job(JobCommand::Flow(jobs)) => jobs.iter().any(|own| can_conflict(&own.job)),
-        Command::Job(JobCommand::Publish(_, job)) => can_conflict(job),
-        Command::Job(JobCommand::Send(_, jobs)) => jobs.iter().any(can_conflict),
+        Command::Job(JobCommand::Commit(steps)) => steps.iter().any(|step| matches!(step, JobStep::Send(..))),
+        Command::Job(
+            JobCommand::Call(..)
+            | JobCommand::Fetch(..)
+            | JobCommand::Flow(..)
+            | JobCommand::Publish(..)
+            | JobCommand::Send(..)
+            | JobCommand::SendAfter(..),
+        ) => true,
         _ => false,
     };
     let missed = stored.dump.external.iter().find(|own| call.intake.contains(&own.id));
