@@ -28,16 +28,11 @@ pub(crate) fn run() -> ExitCode {
         }
     };
     let mut findings = Vec::new();
-    for file in &files {
-        match file.path.extension().and_then(|extension| extension.to_str()) {
-            Some("rs") => {
-                sources::check(file, &mut findings);
-                server_layers::check(file, &mut findings);
-            }
-            Some("md") => documents::check(&root, file, &mut findings),
-            _ => {}
-        }
+    for file in files.iter().filter(|file| file.path.extension().is_some_and(|extension| extension == "rs")) {
+        sources::check(file, &mut findings);
+        server_layers::check(file, &mut findings);
     }
+    documents::check(&root, &files, &mut findings);
     workspace::check(&files, &mut findings);
     for Finding(text) in &findings {
         println!("{text}");
