@@ -38,7 +38,13 @@ import { stopTimeoutMs, type StopOptions } from './worker/worker.js'
 export interface ClientOptions extends ConnectOptions {
   /**
    * Whether to create OpenTelemetry spans for jobs and store the trace context with them, once the application has
-   * registered a provider. Default: true.
+   * registered a provider. Default: true. The SDK never imports `@opentelemetry/api`, so bundlers need no
+   * configuration. A worker's own requests are hidden from HTTP instrumentation. The first error in tracing becomes a
+   * process warning.
+   *
+   * All but step spans have `messaging.system` (`millpond`), `messaging.operation.name`, `messaging.operation.type`,
+   * `messaging.destination.name`, `messaging.message.id` or `messaging.batch.message_count`, `server.address` and
+   * `server.port`. `error.type` is the code of a `MillpondError`, or else the error's class.
    */
   tracing?: boolean
   /** Encodes inputs, results, step results, signals, progress and chunks, for example to encrypt them. Default: none. */
@@ -147,7 +153,11 @@ export class Millpond {
 
   /**
    * Applies the tasks' options and schedules, and starts their workers. If one cannot start, none stays running. With
-   * `drain` or `maxMs`, it resolves only when they have stopped, and rejects if the server stays unreachable.
+   * `drain` or `maxMs`, it resolves only when they have stopped, and rejects if the server stays unreachable. A drain
+   * checks for that once per `requestTimeoutMs`.
+   *
+   * The workers check their schedules every 5 s. They restore a deleted one with its pause, and catch up on up to 60 s.
+   * The last worker to start sets a schedule; once it disconnects, a remaining one sets its own.
    */
   async work(options: WorkOptions = {}): Promise<TaskWorkers> {
     return new TaskWorkers(this.registry, options).start({ close: () => this.close(), schedules: true })
@@ -304,7 +314,10 @@ export class Millpond {
     await call(this.#connection, 'POST', '/jobs:supervise', { body: options, idempotent: true })
   }
 
-  /** Stops the workers gracefully, waits for pending sends, and closes the connection, all within the timeout. */
+  /**
+   * Stops the workers gracefully, waits for pending sends, and closes the connection, all within the timeout
+   * plus 1 s.
+   */
   async close(options: StopOptions = {}): Promise<void> {
     const deadline = now() + stopTimeoutMs(options) + STOP_MARGIN_MS
     await Promise.all([...this.registry.running, ...this.#session.workers].map((worker) => worker.stop(options)))

@@ -58,7 +58,11 @@ interface Store {
   drop?(): Promise<unknown>
 }
 
-/** A real server on a temporary directory or schema. It exits with this process. */
+/**
+ * A real server on a temporary directory or schema. It exits with this process. Without `stop`, it leaves its directory
+ * in `/tmp`. The server and its client ignore every `MILLPOND_` variable except `MILLPOND_BINARY`, `MILLPOND_LOG` and
+ * `MILLPOND_LOG_FORMAT`.
+ */
 export class TestServer {
   /** A client for the code under test. */
   readonly client: Millpond

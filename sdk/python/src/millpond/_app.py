@@ -69,6 +69,13 @@ class Millpond:
     `typed` converts arguments and results by their annotations. `inline` runs each job in the call that sends it, on a
     temporary store. `codec` encodes the values that the server stores. `database_password` returns the current password
     of `database`, such as an IAM token; a thread calls it every 12 s.
+
+    If that function fails, or takes over 30 s, before the first start, the call raises `attach_failed`. Later, the SDK
+    warns, keeps the last password and tries again every 5 s. It overrides PGPASSWORD, and Django's `PASSWORD` for the
+    attached server only. Leave the password out of `database`.
+
+    `database` can be a SQLAlchemy URL, and the common `PG*` variables apply. A relative `data_dir` depends on the
+    working directory. `environment` defaults to the key's, or else the server's.
     """
 
     def __init__(
@@ -140,6 +147,8 @@ class Millpond:
 
         An attempt may take 15 minutes, unless `expire_in` says otherwise. The task `on_failure` runs with the same
         arguments when a job fails for good, is cancelled or expires.
+
+        A subclass such as a `StrEnum` arrives as its base type, and a lone surrogate in a result is stored as U+FFFD.
         """
         rules = {"typed": self._typed} | take_rule_options(options)
         fields = to_wire(options, SharedQueueTaskOptions) | self._registry.failure_fields(queue, on_failure)
@@ -197,6 +206,12 @@ class Millpond:
 
         The payload is the bare input, as for a TypeScript task. With the type of its `input` or `result`, it returns a
         stub instead, which sends to a task that another program runs.
+
+        Further parameters need a default, or are keyword-only and supplied by a decorator. An input of `null` selects
+        the parameter's default. A `datetime` is sent in UTC, with a warning if it has no time zone.
+
+        A stub with `input=None` takes no input. A worker neither runs nor declares a stub, whose options apply to its
+        sends and to a queue that they create.
         """
         if input is not ABSENT or result is not ABSENT:
             stub: QueueTask[..., Any, Any] = QueueTask(
@@ -262,6 +277,8 @@ class Millpond:
         """Registers a function that takes up to `batch_size` jobs of a queue, from 1 to 1,000, in one call and one slot.
 
         Returning None completes all, and an exception applies to all. A list has an output or an exception for each.
+
+        In middleware, setting `data` changes only the first job's payload, so set that of each of its `jobs`.
         """
         check_name("queue", queue)
         if type(batch_size) is not int or not 1 <= batch_size <= JOBS_PER_REQUEST:

@@ -19,7 +19,11 @@ _ENCODED = "$encoded"
 
 
 class Codec(Protocol):
-    """Converts the JSON of each stored value, as for encryption. It is called from any thread, and on event loops."""
+    """Converts the JSON of each stored value, as for encryption. It is called from any thread, and on event loops.
+
+    With a codec, the SDK's errors inside a task omit invalid values. `parent_outputs` and Django's `get_result` raise
+    `CodecError` as `result` does.
+    """
 
     def encode(self, text: str, /) -> str: ...
 

@@ -133,7 +133,10 @@ class JobContext(StepMethods, CallMethods):
 
     @property
     def cancelled(self) -> bool:
-        """Whether the task should end: it timed out, its lease has ended, as by a cancel, or the worker must stop."""
+        """Whether the task should end: it timed out, its lease has ended, as by a cancel, or the worker must stop.
+
+        Failing or releasing its own job sets it too, unless the task passes the `Job` that its handler received.
+        """
         self._notice_cancellation()
         return self._has_noticed
 
@@ -170,7 +173,11 @@ class JobContext(StepMethods, CallMethods):
             self._report("progress", stored["data"])
 
     def emit(self, value: object) -> None:
-        """Appends a JSON value of up to 64 KiB to the job's stream. It does not wait for the server."""
+        """Appends a JSON value of up to 64 KiB to the job's stream. It does not wait for the server.
+
+        Any other value raises `invalid_field`, and lone surrogates become U+FFFD. A plain thread's chunks belong to the
+        running step, so use `asyncio.to_thread` if several steps run.
+        """
         self._emitter.emit(value, self._steps.journal if self._steps else None)
 
     def _flush_chunks(self) -> Operation[None]:
@@ -189,6 +196,8 @@ class JobContext(StepMethods, CallMethods):
 
         After a commit, the task's own result or exception is ignored. After a rollback, it settles the job as usual.
         Raises `lease_lost` if the attempt has ended, so that the transaction rolls back.
+
+        Inline, and in a test without PostgreSQL, the job completes with `output` when the task returns.
         """
         self._completion = run(complete(self, connection, output))
         return output

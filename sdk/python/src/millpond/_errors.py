@@ -75,7 +75,10 @@ class SignalTimeoutError(TerminalError):
 
 
 class CallError(TerminalError):
-    """A called job has ended without completing. Uncaught, it fails the caller for good. A manual retry runs both."""
+    """A called job has ended without completing. Uncaught, it fails the caller for good. A manual retry runs both.
+
+    Its cause is what `result()` would raise.
+    """
 
     def __init__(
         self,

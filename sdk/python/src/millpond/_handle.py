@@ -79,6 +79,8 @@ class JobHandle(_Connected, Generic[R_co]):
 
         Raises `JobFailedError`, `JobCancelledError` or `ResultTimeoutError`, or a `MillpondError` with the code
         `output_unavailable` if the job's worker could not store its output.
+
+        A server that does not respond gets 5 s beyond `timeout`.
         """
         if timeout != 0 and asyncio._get_running_loop():
             warnings.warn("result() blocks the event loop: use `await aresult()`", RuntimeWarning, stacklevel=2)
@@ -104,7 +106,10 @@ class JobHandle(_Connected, Generic[R_co]):
                 yield event
 
     def _events_response(self: "JobHandle[Any]", request: object) -> Operation[Any]:
-        """Returns server-sent events for a request of Django, Starlette or FastAPI. Check first whose job it is."""
+        """Returns server-sent events for a request of Django, Starlette or FastAPI. Check first whose job it is.
+
+        Under Django, it closes the request's database connections when it starts, except those in an atomic block.
+        """
         return events_response(self._client, self.queue, self.id, request)
 
     def _get(self: "JobHandle[Any]") -> Operation[Job]:

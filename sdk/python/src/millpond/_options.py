@@ -67,7 +67,7 @@ class JobSettings(TypedDict, total=False):
     retry_factor_permille: int | None
     """Another growth factor, from 1,000 to 1,000,000."""
     retry_delay_max: Duration | None
-    """Caps the backoff. Default: 1 hour."""
+    """Caps the backoff. Default: 1 hour, or `retry_delay` if that is longer."""
     expire_in: Duration
     """The timeout of an attempt, from 1 s to 14 days. Default: 15 minutes."""
     heartbeat: Duration | None
@@ -123,7 +123,7 @@ class SendOptions(JobChanges, total=False):
     debounce_delay_max: Duration | None
     """Caps that wait, counted from the first send. Default: no limit."""
     dedup_key: str | None
-    """Refuses the job while an unfinished one in the queue has this key."""
+    """Refuses the job while an unfinished one in the queue has this key. The sender warns if two tasks share one."""
     dedup_window: Duration
     """Holds `dedup_key` this long after the send instead."""
     trace_context: dict[str, str]

@@ -114,6 +114,10 @@ class TestServer:
         """Runs ready jobs in this thread until none is left, and returns them as they were after each attempt.
 
         A task's exception is stored, and then raised here unless `raise_errors` is false.
+
+        That includes called jobs, even if the caller would catch their `CallError`. It applies the tasks' declarations,
+        and leaves jobs that a limit or breaker holds back. All coroutines share one event loop, also across tests, but
+        `adrain` uses the caller's.
         """
         deadline = now() + seconds("timeout", timeout)
         for registry in [*registries.values()]:

@@ -6,7 +6,11 @@ export interface DatabaseConfig {
   host?: string
   port?: number
   user?: string
-  /** A function is called for each connection, and every 12 s for an attached server. */
+  /**
+   * A function is called for each connection, and every 12 s for an attached server. It is not used if
+   * `connectionString` has a password. The server reads the result from a private file in the socket directory, which
+   * `close` and the process's exit delete. A failed refresh is a warning.
+   */
   password?: string | (() => string | Promise<string>)
   database?: string
   ssl?: boolean | object
@@ -23,11 +27,14 @@ export interface ConnectOptions {
   environment?: string
   /** Runs an attached server on this SQLite data directory, which is created if missing. */
   dataDir?: string
-  /** Runs an attached server on this PostgreSQL database. */
+  /**
+   * Runs an attached server on this PostgreSQL database. It must have one host. The `PG*` variables apply, and libpq
+   * settings such as `channel_binding` affect only the server's connections.
+   */
   database?: string | DatabaseConfig
   /**
    * A URL of the same database that bypasses a transaction pooler, for the attached server alone. Default:
-   * `MILLPOND_DIRECT_DATABASE_URL`.
+   * `MILLPOND_DIRECT_DATABASE_URL`. It has its own credentials, and inherits `ssl` unless it has TLS parameters.
    */
   directDatabaseUrl?: string
   /**
@@ -45,9 +52,12 @@ export interface ConnectOptions {
   /** @internal Whether a large integer is rounded without a warning, as in pg-boss. */
   ignoresRounding?: boolean
   /**
-   * Called when the attached server or the heartbeat thread crashes or cannot be started, when `MILLPOND_URL`
-   * overrides an option, when a purge or a batch skips jobs, when a task's declared option does not apply, and when a
-   * large integer is rounded. Default: a process warning.
+   * Called when the attached server or the heartbeat thread crashes or cannot be started, when `MILLPOND_URL` overrides
+   * an option, when a purge or a batch skips jobs, when a task's declared option does not apply, and when a large
+   * integer is rounded. Default: a process warning.
+   *
+   * A rounded integer is reported once per queue and field, for up to 100 fields. Passing `MILLPOND_URL` as `url`
+   * avoids its warning.
    */
   onWarning?: (message: string, data: Record<string, unknown>) => void
 }

@@ -25,11 +25,18 @@ const REORDERED =
   'to avoid any doubt, return them in the delivered order and leave the array unchanged'
 
 export interface HandlerContext {
-  /** Aborts with a `MillpondError` whose code is `handler_timeout`, `lease_lost` or `worker_stopped`. */
+  /**
+   * Aborts with a `MillpondError` whose code is `handler_timeout`, `lease_lost` or `worker_stopped`. If the handler
+   * ends its own job by passing the `job` that it received, or the server restarts before it has reported a
+   * cancellation, the abort waits for a heartbeat.
+   */
   readonly signal: AbortSignal
 }
 
-/** Reports are buffered, and stored before the job is settled. One that cannot be stored goes to `onError`. */
+/**
+ * Reports are buffered, and stored before the job is settled. One that cannot be stored goes to `onError`. They are
+ * sent at most twice a second, unless the job emits. During a backlog of reports, the job keeps its slot.
+ */
 export interface JobContext extends HandlerContext {
   /** Replaces the job's progress with any JSON value but `null`, up to 4,096 bytes. */
   readonly progress: (value: unknown) => void
@@ -60,7 +67,13 @@ export interface WorkContext<Output = unknown> extends JobContext {
 
 /** The part of a handler's context that streams to the job's viewers. */
 export interface Emitter {
-  /** Appends a JSON value of up to 64 KiB to the job's stream, without waiting. Any other value throws `invalid_field`. */
+  /**
+   * Appends a JSON value of up to 64 KiB to the job's stream, without waiting. Any other value throws `invalid_field`.
+   * In an outage, the worker buffers a whole stream per job, and reports `report_dropped` if it drops chunks.
+   *
+   * If a string ends in half of a character, that half moves to the next string of the same source. A half that stays
+   * alone becomes U+FFFD, or is dropped if another kind of value has followed it.
+   */
   readonly emit: (value: unknown) => void
 }
 

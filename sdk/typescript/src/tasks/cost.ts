@@ -13,7 +13,7 @@ export interface CostOptions {
   limit?: { name: string; options: { max: number } | undefined } | string | null
   /**
    * Returns what a job uses of `limit`, which is rounded up. The sender calls it with the input as the handler will
-   * receive it, unless the send has its own `cost`. Default: `defaultCost`.
+   * receive it, unless the send has its own `cost`. It runs before middleware and the codec. Default: `defaultCost`.
    */
   cost?: Cost<UncheckedInput>
   /** The cost of a job that was sent without one, such as from SQL or by `publish`: 0 to 10^12. Default: 1. */

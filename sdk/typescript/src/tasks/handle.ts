@@ -60,8 +60,9 @@ export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalS
   }
 
   /**
-   * Yields the job's state, place in line, progress and chunks, and ends after its result. It waits through an outage of
-   * any length, and throws `job_not_found`. In a transaction, call it after the commit.
+   * Yields the job's state, place in line, progress and chunks, and ends after its result. It waits through an outage
+   * of any length, and throws `job_not_found`. In a transaction, call it after the commit. A client's viewers share
+   * long polls of up to 1,000 jobs, and a slow reader delays no other.
    */
   events<Chunk = unknown>(options: EventsOptions = {}): AsyncGenerator<JobEvent<Result, Chunk>, void, undefined> {
     return followJob(this.#connection, this, options) as AsyncGenerator<JobEvent<Result, Chunk>, void, undefined>
@@ -69,7 +70,8 @@ export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalS
 
   /**
    * Returns the job's events as server-sent events, from the request's `Last-Event-ID` on and without a failed job's
-   * error. Check first that the user may see the job.
+   * error. Check first that the user may see the job. The response ends with the request's `signal`, and sends a
+   * comment after 15 s of silence.
    */
   eventsResponse(request: EventsRequest): Promise<Response> {
     return eventsResponse(this.#connection, this, request)

@@ -9,7 +9,13 @@ import { checkInteger, invalidField, messageOf, MillpondError } from '../base/er
 const PORT_MAX = 65_535
 
 export interface HealthOptions {
-  /** Serves `GET /healthz` on this port, or with 0 on a free one. It returns 503 if a worker is stuck. Default: none. */
+  /**
+   * Serves `GET /healthz` on this port, or with 0 on a free one. It returns 503 if a worker is stuck. Default: none.
+   *
+   * A worker is stuck if its fetch loop has ended, or if for 60 s it has tried no request that was due or all its slots
+   * have had hung handlers. One that has timed out stops counting once another finishes, and each handler that runs
+   * normally offsets one. A port in use makes `work` reject.
+   */
   healthPort?: number
   /** The address of `healthPort`. Default: all interfaces. */
   healthHost?: string

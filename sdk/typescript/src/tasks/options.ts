@@ -47,13 +47,19 @@ export type FailureTask<Input> =
   | null
 
 /**
- * A sender creates the task's queue with these options, and gives each job the job options. `work` also applies them
- * to a queue that exists, and restores the default of an option that is no longer declared. An operator's change
- * stays until that option's declaration changes.
+ * A sender creates the task's queue with these options, and gives each job the job options. `work` also applies them to
+ * a queue that exists, and restores the default of an option that is no longer declared. An operator's change stays
+ * until that option's declaration changes. A queue that existed before its task gets the default heartbeat and backoff
+ * if it has none.
  */
 export interface TaskOptions<Input = unknown>
   extends Omit<T.JobQueueOptions, 'annotations' | 'onFailure' | keyof CostOptions>, CostOptions, T.JobFilter {
-  /** Checks the input's JSON at the send and before the handler, which receives the schema's output. Default: none. */
+  /**
+   * Checks the input's JSON at the send and before the handler, which receives the schema's output. Default: none.
+   *
+   * A worker keeps snoozing a refused job until ten minutes after the first refusal, or after the send if its key lacks
+   * `events:read`. It reports `input_refused` at most once a minute per task.
+   */
   schema?: StandardSchema
   /** The schema of each signal. The task's handles and waits check the data, and refuse other names. Default: any. */
   signals?: SignalSchemas
@@ -76,7 +82,8 @@ export interface TaskOptions<Input = unknown>
   retryLimit?: number
   /**
    * The errors that are retried; any other fails the job. An `AggregateError` also matches by any of its members.
-   * `TerminalError`, `RetryAfterError` and `SnoozeError` keep their meaning. Default: all.
+   * `TerminalError`, `RetryAfterError` and `SnoozeError` keep their meaning. It tests the error that leaves the
+   * middleware, or the `MillpondError` of a timeout. Default: all.
    */
   retryOn?: ErrorClass | readonly ErrorClass[]
   /** The errors that fail the job without a retry, even if they match `retryOn`. Default: none. */

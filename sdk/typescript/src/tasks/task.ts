@@ -38,16 +38,25 @@ export interface EnqueueOptions extends T.SendOptions, T.RequestTimeout, InTrans
 /** The parts of a running job that a unit test provides. */
 type JobStub = Partial<Omit<TaskJob, 'batch'>> & {
   batch?: Partial<JobBatch> | undefined
-  /** Receives the handler's sends, and no call reaches a server. Default: calls go to the client's server. */
+  /**
+   * Receives the handler's sends, and no call reaches a server. Default: calls go to the client's server.
+   *
+   * Each is `{ queue, data, options }`, including the jobs of flows, batches and calls. Other calls, such as `result`,
+   * reject with `invalid_state`.
+   */
   sent?: RecordedSend[]
   /** Receives the values that the handler emits. */
   emitted?: unknown[]
   /**
    * Replaces each step or call of these names with a result, or with a function. That of a call gets the input of each
-   * child in turn.
+   * child in turn. The result of `callAll` is an array. An error, given or thrown, fails the child, and
+   * `new CallTimeoutError(name)` times the call out.
    */
   steps?: Record<string, unknown>
-  /** The data that the first wait for each name receives. Other waits time out at once. */
+  /**
+   * The data that the first wait for each name receives. Other waits time out at once, or fail with
+   * `invalid_state` if they have no timeout.
+   */
   signals?: Record<string, unknown>
 }
 

@@ -43,7 +43,8 @@ export interface WorkOptions extends Pick<WorkerOptions, 'onError' | 'drain' | '
   handleSignals?: boolean
   /**
    * How long handlers and listeners may finish after a signal, `maxMs` or `stop()`, up to 2^31 − 1. Default: 25 s, but
-   * none after a signal under `tsx watch` or `node --watch`.
+   * none after a signal under `tsx watch` or `node --watch`. Keep it below 4 s for tsx, which kills the process
+   * after 5 s. nodemon's SIGUSR2 also returns the jobs at once, unless the application listens for it.
    */
   shutdownTimeoutMs?: number
 }

@@ -7,7 +7,8 @@ import type { Json, OutputOf, StandardSchema } from './schema.js'
 export interface Steps {
   /**
    * Calls `run` and stores its result, which must be JSON of up to 1 MiB. Later runs of the job return that result
-   * without calling it. They also get the same error if `run` throws, unless that error ended an attempt.
+   * without calling it. They also get the same error if `run` throws, unless that error ended an attempt. In an outage,
+   * the worker keeps trying to store the result until the attempt ends, without calling `run` again.
    */
   step<Result>(
     this: void,
@@ -52,7 +53,8 @@ export interface Waits<Signals extends SignalSchemas = SignalSchemas> {
   ): Promise<[Data] extends [never] ? OutputOf<Signals[Name]> : [Data][Data extends unknown ? 0 : never]>
   /**
    * Like `Promise.race`, but ends its losers until they are awaited again. A wait leaves its signal for a later one, a
-   * step is neither retried nor waited for, and a call cancels its children.
+   * step is neither retried nor waited for, and a call cancels its children. That covers the promises of these calls,
+   * of their `.then` and of an inner `race`. If a losing step outlasts the run, the job's `signal` aborts.
    */
   race<Branches extends readonly PromiseLike<unknown>[]>(
     this: void,

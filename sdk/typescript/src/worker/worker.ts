@@ -40,7 +40,10 @@ export const WORKER_OPTIONS = [
 ]
 
 export interface WorkerOptions extends JobFilter, RunLimits {
-  /** Maximum handler calls in flight, 1 to 10,000. Default: 1. */
+  /**
+   * Maximum handler calls in flight, 1 to 10,000. Default: 1. A job stays active until its completion is stored, so
+   * `activeCount` can be higher.
+   */
   concurrency?: number
   /** Abort the handler and fail the attempt after this long. Default and upper bound: the job's `expireInMs`. */
   timeoutMs?: number
@@ -61,7 +64,8 @@ export interface BatchWorkerOptions extends WorkerOptions {
 export interface StopOptions {
   /**
    * How long running handlers and listeners may finish. Handlers are then aborted, and the server has 1 s more to take
-   * their jobs back. Default: 30 s.
+   * their jobs back. Default: 30 s. `onError` gets `worker_stopped` for each job that is still unsettled. A listener
+   * that awaits the stop is not waited for.
    */
   timeoutMs?: number
 }

@@ -152,6 +152,8 @@ class CallMethods(ABC):
         Once all have ended, it raises the `CallError` of the first that did not complete. With `return_exceptions`,
         each such error takes the place of a result instead. Every run must pass the same jobs in the same order: sort
         a set, and read a query in a step.
+
+        An iterable is read whole. A tuple keeps up to four types. A full disk snoozes the job for 5 s.
         """
         request = CallRequest(name, _listed(jobs), timeout, detached, return_exceptions)
         return run(run_call(*self._blocking("call_all"), request))

@@ -43,6 +43,9 @@ class StepMethods(ABC):
 
         A result that the task uses must be JSON or a job's handle, unless it has a type: see `using`. An exception that
         the task handles is stored too, and raised again in later runs.
+
+        `astep` calls its function on the event loop, so pass a blocking one as `lambda: asyncio.to_thread(function)`.
+        The worker warns if the arguments of a repeated name differ from the stored step's.
         """
         return cast(R, run(run_step(*self._blocking("step"), StepOptions(), name, function, args, kwargs)))
 

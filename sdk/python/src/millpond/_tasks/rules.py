@@ -20,7 +20,7 @@ class TaskOptions(SendOptions, total=False):
     typed: bool
     """Converts the arguments and the result by their annotations. Default: the application's setting."""
     retry_on: ExceptionTypes
-    """Retries only these exceptions. Default: all."""
+    """Retries only these exceptions. A group also matches by its members, and crashes are exempt. Default: all."""
     no_retry_on: ExceptionTypes
     """Never retries these exceptions, even if they match `retry_on`."""
     errors: ExceptionTypes
@@ -32,7 +32,10 @@ class TaskOptions(SendOptions, total=False):
     cost: Callable[..., float]
     """Returns a job's cost from the task's arguments. The sender calls it, and rounds up. Default: `default_cost`."""
     default_cost: int
-    """The cost of a job that is sent without one, as by name. Default: the queue's, or 1."""
+    """The cost of a job that is sent without one, as by name. Default: the queue's, or 1.
+
+    Like `cost`, it needs a limit, except on a stub.
+    """
 
 
 class SharedQueueTaskOptions(TaskOptions, ServiceSettings):

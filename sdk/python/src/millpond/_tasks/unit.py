@@ -36,6 +36,10 @@ class TestJob:
     `steps` replaces steps by name, each with a result or a function. Sleeps return at once. The first wait for each of
     the `signals` gets its data, and other waits time out. With `in_batch`, the job is a member that can add jobs.
     Called tasks run here too, unless `steps` has the call's name. No middleware or listener runs.
+
+    A call's entry is a result (a list for `call_all`), an exception, or a function of each job's arguments. An
+    exception becomes a `CallError`, except that a `CallTimeoutError` times the call out. The caller then runs again
+    from the top.
     """
 
     __test__ = False

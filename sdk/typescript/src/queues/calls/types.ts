@@ -18,7 +18,10 @@ export type CallResults<Jobs extends readonly BatchJob[], Settled extends boolea
 
 /** Runs other jobs as children. Each is created once, and the job is suspended while it waits, as for a signal. */
 export interface Calls {
-  /** Returns the child's result, or throws `CallError` if it ends in any other way. */
+  /**
+   * Returns the child's result, or throws `CallError` if it ends in any other way. Its `cause` is the child's stored
+   * error, with the six innermost causes. An error of send middleware fails only the attempt.
+   */
   call<Job extends Child>(this: void, name: string, job: Job, options?: CallOptions): Promise<ResultOf<Job>>
   /**
    * Waits until all of up to 1,000,000 children have ended. Returns their results in order, or throws the `CallError` of

@@ -12,7 +12,9 @@ export interface JobReport {
 }
 
 export interface ResultOptions {
-  /** How long to wait, up to 2^31 − 1; 0 checks once. Default: no limit. */
+  /**
+   * How long to wait, up to 2^31 − 1; 0 checks once. Default: no limit. A server that does not respond gets 5 s more.
+   */
   timeoutMs?: number
   /** Ends the wait, but not the job. */
   signal?: AbortSignal
