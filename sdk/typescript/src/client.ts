@@ -44,7 +44,8 @@ export interface ClientOptions extends ConnectOptions {
    *
    * All but step spans have `messaging.system` (`millpond`), `messaging.operation.name`, `messaging.operation.type`,
    * `messaging.destination.name`, `messaging.message.id` or `messaging.batch.message_count`, `server.address` and
-   * `server.port`. `error.type` is the code of a `MillpondError`, or else the error's class.
+   * `server.port`. `error.type` is the code of a `MillpondError`, or else the error's class. A failed span has the
+   * exception without its credentials. The span of a send to several queues has no queue in its name.
    */
   tracing?: boolean
   /** Encodes inputs, results, step results, signals, progress and chunks, for example to encrypt them. Default: none. */
@@ -154,7 +155,8 @@ export class Millpond {
   /**
    * Applies the tasks' options and schedules, and starts their workers. If one cannot start, none stays running. With
    * `drain` or `maxMs`, it resolves only when they have stopped, and rejects if the server stays unreachable. A drain
-   * checks for that once per `requestTimeoutMs`.
+   * waits 60 s for it, at the start or while no handler is running, and checks once per `requestTimeoutMs`. With only
+   * `maxMs`, the workers wait until that limit. Such runs leave the client open, and can be concurrent.
    *
    * The workers check their schedules every 5 s. They restore a deleted one with its pause, and catch up on up to 60 s.
    * The last worker to start sets a schedule; once it disconnects, a remaining one sets its own.

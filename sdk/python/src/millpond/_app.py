@@ -70,9 +70,11 @@ class Millpond:
     temporary store. `codec` encodes the values that the server stores. `database_password` returns the current password
     of `database`, such as an IAM token; a thread calls it every 12 s.
 
-    If that function fails, or takes over 30 s, before the first start, the call raises `attach_failed`. Later, the SDK
-    warns, keeps the last password and tries again every 5 s. It overrides PGPASSWORD, and Django's `PASSWORD` for the
-    attached server only. Leave the password out of `database`.
+    If `database_password` fails, or takes over 30 s, before the first start, the call raises `attach_failed`. Later,
+    the SDK warns, keeps the last password and tries again every 5 s. The function overrides PGPASSWORD, and Django's
+    `PASSWORD` for the attached server only. Leave the password out of `database`.
+
+    Inline, steps and chunks are kept in memory, called jobs run one after another, and `on_failure` runs at once.
 
     `database` can be a SQLAlchemy URL, and the common `PG*` variables apply. A relative `data_dir` depends on the
     working directory. `environment` defaults to the key's, or else the server's.
@@ -148,7 +150,8 @@ class Millpond:
         An attempt may take 15 minutes, unless `expire_in` says otherwise. The task `on_failure` runs with the same
         arguments when a job fails for good, is cancelled or expires.
 
-        A subclass such as a `StrEnum` arrives as its base type, and a lone surrogate in a result is stored as U+FFFD.
+        Unless the task is typed, a subclass such as a `StrEnum` arrives as its base type. A lone surrogate in a result
+        is stored as U+FFFD.
         """
         rules = {"typed": self._typed} | take_rule_options(options)
         fields = to_wire(options, SharedQueueTaskOptions) | self._registry.failure_fields(queue, on_failure)
@@ -278,7 +281,7 @@ class Millpond:
 
         Returning None completes all, and an exception applies to all. A list has an output or an exception for each.
 
-        In middleware, setting `data` changes only the first job's payload, so set that of each of its `jobs`.
+        Setting `current_job().data` changes only the first job's payload, so set that of each of its `jobs`.
         """
         check_name("queue", queue)
         if type(batch_size) is not int or not 1 <= batch_size <= JOBS_PER_REQUEST:

@@ -134,7 +134,7 @@ class SnoozeError(Exception):
     """Runs the job again after `delay`, without using an attempt.
 
     `hold` also holds its queue, its group or all queues of its limit that long, up to 14 days.
-    `hold_queue` means `hold="queue"`.
+    The worker warns if the job has no such group or limit. `hold_queue` means `hold="queue"`.
     """
 
     # For the pickles and stored errors of 0.4.0.

@@ -44,7 +44,7 @@ export interface MessageOptions extends RequestTimeout {
   priority?: number
   /** Shortens the message's lifetime. */
   ttlMs?: number
-  /** Makes a repeat of the same call return the first one's message ID. */
+  /** Makes a repeat of the same call return the first one's message ID. It is also the default event `id`. */
   idempotencyKey?: string
 }
 
@@ -62,7 +62,10 @@ export interface LeaseOptions {
 export interface NackOptions {
   /** Delay before the retry, up to 12 hours. Default: the queue's backoff. */
   delayMs?: number
-  /** A string or any thrown value, to record in the messages' attempts. Its first 2,048 bytes are kept. */
+  /**
+   * A string or any thrown value, to record in the messages' attempts. Its first 2,048 bytes are kept. An error has its
+   * stack, code and causes, without recognizable credentials.
+   */
   error?: unknown
 }
 

@@ -12,9 +12,11 @@ export interface HealthOptions {
   /**
    * Serves `GET /healthz` on this port, or with 0 on a free one. It returns 503 if a worker is stuck. Default: none.
    *
-   * A worker is stuck if its fetch loop has ended, or if for 60 s it has tried no request that was due or all its slots
-   * have had hung handlers. One that has timed out stops counting once another finishes, and each handler that runs
-   * normally offsets one. A port in use makes `work` reject.
+   * A worker is stuck if its fetch loop has ended, if it has tried no fetch or heartbeat that was due for 60 s, or if
+   * the handlers in all of a task's slots have ignored their timeout or cancellation that long. A timeout frees its
+   * slot, so that handler stops counting once another finishes, and each handler that runs normally offsets one.
+   *
+   * A port in use makes `work` reject. Its result has the chosen `healthPort`, which closes once the workers stop.
    */
   healthPort?: number
   /** The address of `healthPort`. Default: all interfaces. */

@@ -28,7 +28,8 @@ export interface RunLimits {
   drain?: boolean
   /**
    * Stops gracefully this long after the call, 1 to 2^31 − 1, and releases each job before its next step. The call then
-   * resolves only when the worker has stopped. Default: no limit.
+   * resolves only when the worker has stopped. Running handlers still get `shutdownTimeoutMs`, or 30 s in a queue's
+   * `work`. Default: no limit.
    */
   maxMs?: number
 }

@@ -24,7 +24,10 @@ export class SnoozeError extends Error {
   override readonly name: string = 'SnoozeError'
   /** Up to 100 years. A negative delay is 0. */
   readonly delayMs: number
-  /** What is held as long, up to 14 days: the job's queue, its group, or all queues of its limit. Default: nothing. */
+  /**
+   * What is held as long, up to 14 days: the job's queue, its group, or all queues of its limit. The worker warns if
+   * the job has no such group or limit. Default: nothing.
+   */
   readonly hold?: Hold | undefined
   /** The same as `hold: 'queue'`. */
   readonly holdQueue: boolean

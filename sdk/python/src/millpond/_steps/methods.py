@@ -46,6 +46,9 @@ class StepMethods(ABC):
 
         `astep` calls its function on the event loop, so pass a blocking one as `lambda: asyncio.to_thread(function)`.
         The worker warns if the arguments of a repeated name differ from the stored step's.
+
+        An error whose message quotes a step's error passes on the latest failure with that message. A stored error's
+        message is redacted even where it has a cursor such as `page_token`. The worker warns of a redacted attribute.
         """
         return cast(R, run(run_step(*self._blocking("step"), StepOptions(), name, function, args, kwargs)))
 
@@ -93,7 +96,7 @@ class StepMethods(ABC):
         """Suspends the job until it has a signal of this name, and returns the data.
 
         Pydantic converts that to `type`, or to its type in the task's `signals`. Raises `SignalTimeoutError` after
-        `timeout`.
+        `timeout`, or `TerminalError` if the data does not fit. Uncaught, either fails the job without a retry.
         """
         return run(waits.receive(*self._blocking("receive_signal"), [name], timeout, type))[1]
 

@@ -20,7 +20,10 @@ class TaskOptions(SendOptions, total=False):
     typed: bool
     """Converts the arguments and the result by their annotations. Default: the application's setting."""
     retry_on: ExceptionTypes
-    """Retries only these exceptions. A group also matches by its members, and crashes are exempt. Default: all."""
+    """Retries only these exceptions. Default: all.
+
+    An exception group also matches by its members. Neither this nor `no_retry_on` applies to a crashed process.
+    """
     no_retry_on: ExceptionTypes
     """Never retries these exceptions, even if they match `retry_on`."""
     errors: ExceptionTypes
@@ -30,7 +33,10 @@ class TaskOptions(SendOptions, total=False):
     log_failures: bool
     """Whether the exception of each failed attempt is logged. Default: true."""
     cost: Callable[..., float]
-    """Returns a job's cost from the task's arguments. The sender calls it, and rounds up. Default: `default_cost`."""
+    """Returns a job's cost from the task's arguments. Default: `default_cost`.
+
+    The sender calls it before middleware, and rounds up. In `using`, `send` and `declare_queue`, `cost` is an integer.
+    """
     default_cost: int
     """The cost of a job that is sent without one, as by name. Default: the queue's, or 1.
 

@@ -1,6 +1,7 @@
 """`--health-port`: serves `GET /healthz` from a thread, which still responds when the supervisor's loop is stuck.
 
 The probe fails only if a restart would help, so never for an outage of the server. Its reasons have no job data.
+A port in use is an error. With port 0, the worker prints the free port that it has chosen.
 """
 
 import socket

@@ -20,7 +20,8 @@ export type CallResults<Jobs extends readonly BatchJob[], Settled extends boolea
 export interface Calls {
   /**
    * Returns the child's result, or throws `CallError` if it ends in any other way. Its `cause` is the child's stored
-   * error, with the six innermost causes. An error of send middleware fails only the attempt.
+   * error, with the six innermost causes. An error of send middleware fails only the attempt. A `.then` or `.catch`
+   * counts as awaiting the call.
    */
   call<Job extends Child>(this: void, name: string, job: Job, options?: CallOptions): Promise<ResultOf<Job>>
   /**

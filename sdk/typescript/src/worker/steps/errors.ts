@@ -10,7 +10,10 @@ const QUOTE_START_LENGTH = 500
 const QUOTE_END_LENGTH = 1000
 const CAUSES_KEPT = 6
 
-/** The reason of a suspended job's signal. `sleep` and `waitForSignal` throw it, and catching it changes nothing. */
+/**
+ * The reason of a suspended job's signal. `sleep` and `waitForSignal` throw it, and catching it changes nothing. When a
+ * stop makes a step throw it, it never counts as an unhandled rejection.
+ */
 export class SuspendedError extends Error {
   static {
     shareBetweenCopies(this, 'SuspendedError')
