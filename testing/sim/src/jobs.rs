@@ -207,6 +207,7 @@ impl World {
     fn answered(&mut self, ticket: Ticket, outcome: &Outcome) -> Verdict {
         let call = self.driver.end_call(&mut self.calls, ticket, outcome)?;
         sql::check_read_your_writes(&call, &self.stored)?;
+        cancellations::check_refusals(&call, outcome, &self.stored)?;
         if !call.request.is_task() {
             return self.ledger.plain_response(&call, outcome);
         }

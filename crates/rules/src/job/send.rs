@@ -230,7 +230,12 @@ impl Transaction<'_> {
 
     /// Stores a new job unless it conflicts with another.
     pub(super) fn admit(&mut self, job: &Job, payload: &Payload) -> Step<Option<Refusal>> {
-        let refusal = self.save(None, Some(job))?;
+        let mut refusal = self.save(None, Some(job))?;
+        while let Some(conflict) = refusal
+            && self.cancel_holder_early(&job.queue, conflict)?
+        {
+            refusal = self.save(None, Some(job))?;
+        }
         if refusal.is_none() {
             self.writes.messages.insert(job.delivery.sequence, payload.clone());
             self.tally(job.queue.queue, Tally::Sent);

@@ -231,6 +231,8 @@ pub enum PlantedFault {
     ServedGroupKeepsTurn,
     /// A snoozed job returns ahead of the jobs that were ready meanwhile.
     SnoozeKeepsPlace,
+    /// A job that a `cancel_all` has yet to reach refuses a later send with its key.
+    CancelAllKeepsKey,
     /// A breaker stays open beyond `max_open`.
     BreakerNeverExpires,
     /// An open breaker lets no job through.
@@ -294,7 +296,7 @@ impl PlantedFault {
     pub const EVENTS: [Self; 3] = [Self::EventIdentityLost, Self::FanOutForgotten, Self::FanOutProgressLost];
 
     /// The faults that appear only in the simulation of jobs. They are not in [`Self::ALL`].
-    pub const JOBS: [Self; 20] = [
+    pub const JOBS: [Self; 21] = [
         Self::BlockerWithoutChild,
         Self::ChildNotBlocked,
         Self::DedupFreedAtStart,
@@ -315,6 +317,7 @@ impl PlantedFault {
         Self::PausedTimersRun,
         Self::ServedGroupKeepsTurn,
         Self::SnoozeKeepsPlace,
+        Self::CancelAllKeepsKey,
     ];
 
     /// The faults that appear only in the simulation of named limits. They are not in [`Self::ALL`].

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use millpond_rules::id::Sequence;
-use millpond_rules::job::{JobState, JobStep};
-use millpond_rules::{Command, JobCommand};
+use millpond_rules::job::{JobId, JobOutcome, JobState, JobStep, Refusal, RefusalReason};
+use millpond_rules::{Command, JobCommand, Outcome};
 
 use super::history::Commit;
 use super::requests::Call;
@@ -38,6 +38,32 @@ impl Commit<'_> {
             || self.cancels_batch_of(old)
             || self.member_cancels(old)
     }
+}
+
+/// Returns the jobs of a queue that its stored `cancel_all` has yet to reach.
+pub(super) fn awaiting_cancellation(stored: &Stored, queue: &str) -> Vec<JobId> {
+    let Some(before) = stored.queues.get(queue).and_then(|row| row.cancel_before) else { return Vec::new() };
+    let is_covered =
+        |job: &&Job| *job.queue == *queue && job.state().is_queued() && job.row.pending_parents == 0;
+    stored.jobs.range(..before).map(|(_, job)| job).filter(is_covered).map(|job| job.row.id).collect()
+}
+
+/// Checks that no send was refused for the key of such a job, unless that job has been resumed or its ID reused.
+pub(super) fn check_refusals(call: &Call, outcome: &Outcome, stored: &Stored) -> Verdict {
+    let Outcome::Job(JobOutcome::Sent(sent)) = outcome else { return Ok(()) };
+    for job in sent {
+        let Some(Refusal { reason, existing, .. }) = job.refusal else { continue };
+        let is_for_key = matches!(reason, RefusalReason::DuplicateKey | RefusalReason::Throttled);
+        let never_runs = || {
+            stored.find(&job.queue, existing).is_some_and(|holder| holder.state() == JobState::Cancelled)
+                || awaiting_cancellation(stored, &job.queue).contains(&existing)
+        };
+        demand!(
+            !(is_for_key && call.awaiting_cancellation.contains(&existing) && never_runs()),
+            "a job that an earlier cancel_all covers refused {job:?}"
+        );
+    }
+    Ok(())
 }
 
 /// The unfinished jobs that a stored cancellation covers, by order.

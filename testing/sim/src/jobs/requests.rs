@@ -8,6 +8,7 @@ use millpond_rules::id::CommitSequence;
 use millpond_rules::job::{EditAction, ExternalJob, Fetch, JobAction, JobId, JobTarget};
 use millpond_rules::{Command, JobCommand};
 
+use super::cancellations::awaiting_cancellation;
 use super::stored::{Job, Stored};
 
 static UNFENCED: LazyLock<JobTarget> = LazyLock::new(JobTarget::default);
@@ -24,6 +25,8 @@ pub(super) struct Call {
     pub(super) stale: BTreeSet<JobId>,
     /// For a search, an overview or a `cancel_all`, the jobs that have not changed since then.
     pub(super) unchanged: Vec<Job>,
+    /// For a send, the jobs that a stored `cancel_all` had yet to reach by then.
+    pub(super) awaiting_cancellation: Vec<JobId>,
     pub(super) abandoned: bool,
 }
 
@@ -46,7 +49,12 @@ impl Call {
         );
         let unchanged = stored.jobs.values().take_while(|_| is_broad).cloned().collect();
         let intake = stored.dump.external.iter().map(|own| own.id).collect();
-        Self { request, since: stored.dump.commit, intake, stale, unchanged, abandoned: false }
+        let awaiting_cancellation = match &request {
+            Command::Job(JobCommand::Send(queue, _)) => awaiting_cancellation(stored, queue),
+            _ => Vec::new(),
+        };
+        let since = stored.dump.commit;
+        Self { request, since, intake, stale, unchanged, awaiting_cancellation, abandoned: false }
     }
 
     pub(super) fn fetch(&self) -> Option<(&str, &Fetch)> {

@@ -10,8 +10,9 @@ use crate::apply::{Step, Stop};
 use crate::id::{QueueNumber, Sequence};
 use crate::job::settle::end::End;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{IndexKey, JobIndex, JobKey, JobQueueRow, JobRef, Policy};
+use crate::job::{IndexKey, JobIndex, JobKey, JobQueueRow, JobRef, Policy, Refusal, RefusalReason};
 use crate::outcome::Rejection;
+use crate::planted;
 use crate::stamp::Stamp;
 use crate::state::{Core, Task};
 
@@ -57,8 +58,29 @@ impl Transaction<'_> {
 
     /// Returns whether a request that is still being carried out applies to a job.
     pub(in crate::job) fn precedes_cancel_all(&self, job: &Job) -> bool {
-        Some(job.delivery.entered)
-            < self.writes.cancels.get(&job.queue.queue).copied().or(job.queue.cancel_before)
+        Some(job.delivery.entered) < self.cancel_before(&job.queue)
+    }
+
+    fn cancel_before(&self, queue: &JobQueueRow) -> Option<Sequence> {
+        self.writes.cancels.get(&queue.queue).copied().or(queue.cancel_before)
+    }
+
+    /// Cancels the job whose key refuses a new one, if a request covers it and has yet to reach it. Otherwise neither job would
+    /// run. Returns whether it did.
+    pub(in crate::job) fn cancel_holder_early(
+        &mut self,
+        queue: &Arc<JobQueueRow>,
+        conflict: Refusal,
+    ) -> Step<bool> {
+        let is_for_key = matches!(conflict.reason, RefusalReason::DuplicateKey | RefusalReason::Throttled);
+        if !is_for_key || self.cancel_before(queue).is_none() || planted!(CancelAllKeepsKey) {
+            return Ok(false);
+        }
+        let Some(holder) = self.load_stored(queue, conflict.existing)? else { return Ok(false) };
+        let is_covered = holder.state().is_queued()
+            && holder.row.pending_parents == 0
+            && self.precedes_cancel_all(&holder);
+        Ok(is_covered && self.end(&holder, End::Cancelled(None))?)
     }
 
     /// Returns the number cancelled. Each cancellation can bring a lane's next job into the ready index.

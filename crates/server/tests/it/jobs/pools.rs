@@ -125,6 +125,24 @@ async fn steps_apply_together_or_not_at_all() {
 }
 
 #[tokio::test]
+async fn cancelling_all_frees_keys_at_once() {
+    for keyed in [json!({ "dedup_key": "k" }), json!({ "singleton_key": "k", "throttle": "3600s" })] {
+        let jobs = Jobs::pool(json!({})).await;
+        let with_data = |data| {
+            let mut job = keyed.clone();
+            job["data"] = json!(data);
+            job
+        };
+        jobs.send(with_data("earlier")).await;
+        let steps =
+            json!([{ "queue": "q", "cancel_all": true }, { "queue": "q", "send": with_data("later") }]);
+        assert_eq!(jobs.commit(steps).await.ok()["affected_counts"], json!([1, 1]));
+        assert_eq!(jobs.fetch_with(json!({ "wait": "20s" })).await, json!(["later"]));
+        assert_eq!(jobs.notified().await, json!([["earlier", "cancelled", null]]));
+    }
+}
+
+#[tokio::test]
 async fn cancelling_all_notifies_each_queued_job_across_a_restart_and_spares_the_others() {
     let jobs = Jobs::pool(json!({})).await;
     let running = jobs.send(json!({})).await;
