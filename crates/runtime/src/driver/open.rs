@@ -172,6 +172,11 @@ impl Slot {
         for ticket in std::mem::take(&mut left.later) {
             self.reply(shared, state, ticket, Err(later.clone()));
         }
+        // The store opens despite a damaged page, so the request that reads it would be repeated for ever.
+        if error.kind == StoreErrorKind::Corrupt {
+            left.forget_callers();
+            self.reply_to_all(shared, state, &later);
+        }
         let failed = Failed { left, attempts: 0, since: now, retry_at: now, outage, error: later };
         state.phase = Phase::Failed(Box::new(failed));
     }
@@ -191,11 +196,11 @@ impl Slot {
         let Phase::Failed(failed) = &mut state.phase else { return };
         failed.retry_at += PANIC_WAIT;
         failed.left.forget_all();
-        let waiting: Vec<_> = state.callers.keys().copied().collect();
-        for ticket in waiting {
-            let error = EngineError::Unknown("an engine invariant was violated".to_owned());
-            self.reply(shared, state, ticket, Err(error));
-        }
+        self.reply_to_all(
+            shared,
+            state,
+            &EngineError::Unknown("an engine invariant was violated".to_owned()),
+        );
         self.queue();
     }
 
@@ -213,10 +218,7 @@ impl Slot {
         }
         failed.left.forget_callers();
         let error = failed.error.clone();
-        let tickets: Vec<_> = state.callers.keys().copied().collect();
-        for ticket in tickets {
-            self.reply(shared, state, ticket, Err(error.clone()));
-        }
+        self.reply_to_all(shared, state, &error);
     }
 
     /// Closes the environment, and records in the catalogue when to reopen it.

@@ -122,6 +122,10 @@ impl Slot {
             shared.notify_pushers(&self.name, PushNotice::Triggers);
         }
         self.set_failed(false);
+        self.reply_to_all(shared, state, error);
+    }
+
+    pub(super) fn reply_to_all(&self, shared: &Shared, state: &mut State, error: &EngineError) {
         for ticket in state.callers.keys().copied().collect::<Vec<_>>() {
             self.reply(shared, state, ticket, Err(error.clone()));
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use millpond_rules::id::{CommitSequence, LeaseGeneration, Sequence};
 use millpond_rules::queue::spec::QueueSpec;
-use millpond_rules::queue::{LeaseRef, MessageContent, PurgeTarget};
+use millpond_rules::queue::{LeaseRef, MessageContent, MessageRef, PurgeTarget};
 use millpond_rules::{ChangeSet, Command, Outcome, Page, Rejection, RowKey, Rows, Scan};
 use millpond_runtime::{Answer, EngineError, Failures, SurveyPage};
 use millpond_store::{
@@ -32,6 +32,8 @@ pub(crate) struct Faults {
     pub(crate) full: AtomicU32,
     /// The number of reads that fail.
     unreadable: AtomicU32,
+    /// The number of reads that meet a damaged page.
+    damaged: AtomicU32,
     /// The number of intake reads that fail.
     pub(crate) unreadable_intake: AtomicU32,
     /// The number of commits started.
@@ -74,6 +76,9 @@ impl StoreReader for FaultyReader {
     fn read(&mut self, keys: &[RowKey]) -> Result<Rows, StoreError> {
         if take(&self.faults.unreadable) {
             return Err(StoreError::new(StoreErrorKind::Unavailable, "read"));
+        }
+        if take(&self.faults.damaged) {
+            return Err(StoreError::new(StoreErrorKind::Corrupt, "read"));
         }
         self.reader.read(keys)
     }
@@ -416,6 +421,21 @@ async fn requests_to_a_corrupt_store_fail_immediately() {
     assert!(matches!(refused, Err(EngineError::Full)), "{refused:?}");
     let refused = world.engine.submit(ENVIRONMENT, send("mail", "refused")).await;
     assert!(matches!(refused, Err(EngineError::Corrupt(_))), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_reads_a_damaged_page_fails_and_others_go_on() {
+    let (world, faults) = world().await;
+    let Outcome::Sent(sent) = world.run(send("mail", "old")).await.outcome else { panic!("it was not sent") };
+    let message = sent.ids[0];
+    world.engine.shut_down().await;
+    faults.damaged.store(u32::MAX, Ordering::SeqCst);
+    let disk = FaultyDisk { disk: Arc::new(faults.disk.clone()), faults: Arc::clone(&faults) };
+    let world = World::over(Arc::new(disk)).await;
+    let get = Command::GetMessage(MessageRef { queue: "mail".into(), message });
+    let refused = world.engine.submit(ENVIRONMENT, get).await;
+    assert!(matches!(refused, Err(EngineError::Corrupt(_))), "{refused:?}");
+    world.send("mail", "new").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
