@@ -69,7 +69,7 @@ impl Checker {
         let mut snapshot = from.snapshot(environment)?;
         let mut done = MoveProgress { rows: 0, rows_total: snapshot.head().counts.total() };
         progress(done);
-        for problem in snapshot.storage_faults()? {
+        for problem in snapshot.storage_faults()?.into_iter().chain(snapshot.loss()) {
             self.found(None, problem);
         }
         loop {

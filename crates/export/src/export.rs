@@ -62,7 +62,13 @@ pub fn export(
     let end = End { lines: lines.checksum.lines, rows: Counts::of(&counts), sha256: sha256.clone() };
     lines.write(&Line::End(end))?;
     lines.to.flush().map_err(MoveError::Write)?;
-    Ok(Moved { environment: environment.to_owned(), counts, lines: lines.checksum.lines, sha256 })
+    Ok(Moved {
+        environment: environment.to_owned(),
+        counts,
+        lines: lines.checksum.lines,
+        sha256,
+        loss: snapshot.loss(),
+    })
 }
 
 struct Lines<'a> {

@@ -83,7 +83,7 @@ pub fn import(
     if let Some(target) = target {
         target.finish()?;
     }
-    Ok(Moved { environment: name, counts, lines: lines.checksum.lines, sha256: end.sha256 })
+    Ok(Moved { environment: name, counts, lines: lines.checksum.lines, sha256: end.sha256, loss: None })
 }
 
 /// Rows that are buffered until their checksum is verified.

@@ -36,6 +36,8 @@ pub struct Moved {
     pub lines: u64,
     /// The SHA-256 of all lines except the last, which contains it.
     pub sha256: String,
+    /// The acknowledged commits that an export's source is known to lack.
+    pub loss: Option<String>,
 }
 
 /// The progress of an export or import.

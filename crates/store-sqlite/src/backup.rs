@@ -24,7 +24,7 @@ use crate::directory::create_private;
 use crate::error::{before_commit, log_removal, of_file, opening};
 use crate::factory::FactoryState;
 use crate::migrate::{self, LAYOUT, Schema};
-use crate::{redo, snapshot};
+use crate::{lineage, redo, snapshot};
 
 /// The format identifier in `backup.json`. Increment the version when the format changes.
 const FORMAT: &str = "millpond backup, sqlite, version 1";
@@ -47,6 +47,7 @@ pub(crate) struct NewBackup {
     /// All environments when the backup began.
     all: Vec<String>,
     has_all_keys: bool,
+    loss: Option<String>,
 }
 
 /// The contents of `backup.json`.
@@ -81,7 +82,15 @@ impl NewBackup {
         }
         let all = shared.catalogue.names()?;
         create_private(&unfinished).map_err(of_file(format!("creating {}", unfinished.display())))?;
-        Ok(Self { shared, to: to.to_owned(), unfinished, entries: Vec::new(), all, has_all_keys: false })
+        Ok(Self {
+            shared,
+            to: to.to_owned(),
+            unfinished,
+            entries: Vec::new(),
+            all,
+            has_all_keys: false,
+            loss: None,
+        })
     }
 
     fn next_name(&self) -> String {
@@ -137,6 +146,7 @@ impl Backup for NewBackup {
     ) -> Result<(), StoreError> {
         let context = "copying a database";
         let to = self.next_file();
+        self.loss = None;
         let Some(from) = self.shared.database_of(environment)? else {
             // The environment was never opened, so it has no database yet.
             let empty = Database { path: to, vfs: None, synchronous: self.shared.settings.synchronous };
@@ -144,6 +154,7 @@ impl Backup for NewBackup {
             return set(&connection, "journal_mode", "delete").map_err(before_commit(context));
         };
         // Read first: if the environment opens meanwhile, its records move from the log to the database.
+        let mark = self.shared.mark_of(&from);
         let redo_log = redo::read(&*self.shared.files, &from.path)?;
         let connection = from.open_reader(self.shared.settings.cache_other_kib)?;
         let mut copy = || {
@@ -157,7 +168,17 @@ impl Backup for NewBackup {
             }
         };
         copy().map_err(before_commit(context))?;
-        redo::recover(&Connection::open(&to).map_err(opening(&to))?, &redo_log)
+        let copy = Connection::open(&to).map_err(opening(&to))?;
+        redo::recover(&copy, &redo_log)?;
+        // A database without a marker may not have its tables yet.
+        if mark.is_some() {
+            self.loss = lineage::loss(mark.as_ref(), &copy)?;
+        }
+        Ok(())
+    }
+
+    fn loss(&self) -> Option<String> {
+        self.loss.clone()
     }
 
     fn add(&mut self, environment: &str) -> Result<BackedUp, StoreError> {

@@ -275,6 +275,10 @@ impl FactoryState {
         Ok(is_there.then(|| Database { path, vfs: self.vfs.clone(), synchronous }))
     }
 
+    pub(crate) fn mark_of(&self, database: &Database) -> Option<Mark> {
+        self.marker_store.load(database.path.file_stem()?.to_str()?)
+    }
+
     pub(crate) fn writer_of(&self, file: &str) -> Arc<SharedWriter> {
         let mut writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(writer) = writers.get(file).and_then(Weak::upgrade) {

@@ -19,9 +19,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use millpond_rules::id::CommitSequence;
 use millpond_store::{Lineage, StoreError};
+use rusqlite::{Connection, Row};
 
 use crate::connection::sync_directory;
-use crate::error::of_file;
+use crate::error::{before_commit, of_file};
+use crate::row;
 
 /// The tolerance between the write time that a marker records and that of its file. After a power
 /// failure, the contents and the inode can be from different moments.
@@ -62,6 +64,17 @@ pub(crate) const MISSING_COMMITS_ADVICE: &str = "This is expected if you put an 
 /// Returns how many commits a database lacks that its marker knows to have been durable.
 pub(crate) fn missing_commits(mark: Option<&Mark>, lineage: &str, commit: CommitSequence) -> u64 {
     mark.filter(|mark| mark.lineage == lineage).map_or(0, |mark| mark.commit.0.saturating_sub(commit.0))
+}
+
+/// Describes the [`missing_commits`] of a database that no server has opened since.
+pub(crate) fn loss(mark: Option<&Mark>, connection: &Connection) -> Result<Option<String>, StoreError> {
+    let count = |row: &Row<'_>| {
+        Ok(missing_commits(mark, row.get_ref(0)?.as_str()?, CommitSequence(row::unsigned(row, 1)?)))
+    };
+    let missing = connection.query_row("select lineage, commit_seq from environment", [], count);
+    let missing = missing.map_err(before_commit("reading the last commit"))?;
+    Ok((missing > 0)
+        .then(|| format!("{missing} acknowledged commit(s) are missing. {MISSING_COMMITS_ADVICE}")))
 }
 
 /// Determines whether a database with this lineage ID and commit was restarted or restored.

@@ -19,7 +19,7 @@ use crate::backup::MANIFEST;
 use crate::catalogue::Catalogue;
 use crate::connection::{Database, Missing};
 use crate::error::before_commit;
-use crate::lineage::{MISSING_COMMITS_ADVICE, Mark, MarkerFiles, MarkerStore as _, missing_commits};
+use crate::lineage::{self, MarkerFiles, MarkerStore as _};
 use crate::recovery::FileSystem;
 use crate::restore::SqliteBackup;
 use crate::row::{CONTENT_COLUMNS, DEDUP_COLUMNS, DELIVERY_COLUMNS, QUEUE_COLUMNS};
@@ -97,7 +97,8 @@ impl Snapshots for SqliteSnapshots {
         };
         redo::begin_reading(&connection, &redo_log)?;
         let head = head(&connection)?;
-        Ok(Box::new(SqliteSnapshot { connection, head, mark, at: Some((RowKind::Queue, Vec::new())) }))
+        let loss = lineage::loss(mark.as_ref(), &connection)?;
+        Ok(Box::new(SqliteSnapshot { connection, head, loss, at: Some((RowKind::Queue, Vec::new())) }))
     }
 }
 
@@ -117,7 +118,7 @@ impl Snapshot for Empty {
 struct SqliteSnapshot {
     connection: Connection,
     head: SnapshotHead,
-    mark: Option<Mark>,
+    loss: Option<String>,
     /// The kind to read next and the last key read of that kind, initially empty. `None` once all rows are read.
     at: Option<(RowKind, Vec<Value>)>,
 }
@@ -141,20 +142,15 @@ impl Snapshot for SqliteSnapshot {
         Ok(Vec::new())
     }
 
+    fn loss(&self) -> Option<String> {
+        self.loss.clone()
+    }
+
     fn storage_faults(&mut self) -> Result<Vec<String>, StoreError> {
         let check = || {
             let mut statement = self.connection.prepare("pragma integrity_check")?;
             let lines = statement.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>, _>>()?;
-            let mut faults: Vec<_> =
-                lines.iter().filter(|line| *line != "ok").map(|line| format!("SQLite: {line}")).collect();
-            let lineage: String =
-                self.connection.query_row("select lineage from environment", [], |row| row.get(0))?;
-            let missing = missing_commits(self.mark.as_ref(), &lineage, self.head.commit);
-            if missing > 0 {
-                faults
-                    .push(format!("{missing} acknowledged commit(s) are missing. {MISSING_COMMITS_ADVICE}"));
-            }
-            Ok(faults)
+            Ok(lines.iter().filter(|line| *line != "ok").map(|line| format!("SQLite: {line}")).collect())
         };
         check().map_err(before_commit("checking the database's structure"))
     }

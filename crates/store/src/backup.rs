@@ -55,6 +55,11 @@ pub trait Backup: Send {
     /// `Unavailable`, `Full`; `Corrupt` if the copy, and therefore its source, is inconsistent.
     fn add(&mut self, environment: &str) -> Result<BackedUp, StoreError>;
 
+    /// Describes the acknowledged commits that the last copy of a closed environment is known to lack.
+    fn loss(&self) -> Option<String> {
+        None
+    }
+
     /// Marks this as a backup of the whole server, which holds every access key. Otherwise it holds only the keys
     /// that are bound to its environments, so that it grants no access to others.
     fn include_all_keys(&mut self) {}

@@ -45,7 +45,12 @@ pub trait Snapshot {
     /// `Unavailable`, `Corrupt`.
     fn next_page(&mut self) -> Result<Vec<StoredRow>, StoreError>;
 
-    /// Describes damage that the rows do not show, such as broken indexes or lost commits.
+    /// Describes the acknowledged commits that are known to be missing.
+    fn loss(&self) -> Option<String> {
+        None
+    }
+
+    /// Describes other damage that the rows do not show, such as broken indexes.
     ///
     /// # Errors
     /// `Unavailable`, `Corrupt`.

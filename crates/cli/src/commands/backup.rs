@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::offline::{environment_name, store_failure};
 use crate::connection::{DEFAULT_URL, Trust};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Format, Table, print, print_json};
+use crate::output::{Format, Table, notice, print, print_json};
 use crate::{progress, wiring};
 
 /// The interval at which the backup's progress is polled.
@@ -112,6 +112,9 @@ impl Backup {
             bar.set_message(name.clone());
             let mut show = |copy: millpond_store::CopyProgress| show(&bar, copy.pages, copy.pages_left);
             backup.copy_closed(name, &mut show).map_err(failed)?;
+            if let Some(loss) = backup.loss() {
+                bar.suspend(|| notice(&format!("warning: {name}: {loss}")));
+            }
             environments.push(summary_of(backup.add(name).map_err(failed)?));
         }
         backup.finish().map_err(failed)?;

@@ -148,6 +148,9 @@ impl Export {
         bar.finish_and_clear();
         let moved = moved.map_err(|error| failure(WHAT, location, &error))?;
         to.flush().map_err(|error| failure(WHAT, location, &millpond_export::MoveError::Write(error)))?;
+        if let Some(loss) = &moved.loss {
+            notice(&format!("warning: {name}: {loss}"));
+        }
         Ok(moved)
     }
 }

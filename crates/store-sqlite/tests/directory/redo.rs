@@ -28,6 +28,7 @@ fn rows_in_sqlite(data: &Path) -> u64 {
 fn rows_in_snapshot(path: &Path) -> u64 {
     let mut snapshot = SqliteSnapshots::open(path).unwrap().snapshot(ENVIRONMENT).unwrap();
     assert_eq!(snapshot.storage_faults().unwrap(), [""; 0]);
+    assert_eq!(snapshot.loss(), None);
     snapshot.head().counts.iter().find(|(kind, _)| *kind == RowKind::Delivery).unwrap().1
 }
 

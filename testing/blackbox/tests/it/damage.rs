@@ -303,6 +303,12 @@ fn lose_commits(padding_bytes: usize) {
     }
     let found = problems(&launch);
     assert!(found.len() == 1 && found[0]["problem"].as_str().unwrap().contains("are missing"), "{found:?}");
+    let copies = tempfile::tempdir().unwrap();
+    for command in ["backup", "export"] {
+        let output = launch.offline(&[command, "--to", copies.path().join(command).to_str().unwrap()]);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && stderr.contains("are missing"), "{command}: {stderr}");
+    }
     let server = launch.start();
     assert!(server.client().counts(QUEUE).unwrap().ready < 80);
     let log = server.stop().log;
