@@ -69,6 +69,18 @@ impl ScheduleRow {
         self.recent.insert(0, Occurrence { at, outcome });
     }
 
+    /// Copies the final states that `current` has recorded since this row was cloned from it.
+    fn keep_ends(&mut self, current: &Self) {
+        for ended in &current.recent {
+            let OccurrenceOutcome::Sent(job, Some(_)) = ended.outcome else { continue };
+            if let Some(own) =
+                self.recent.iter_mut().find(|own| own.outcome == OccurrenceOutcome::Sent(job, None))
+            {
+                own.outcome = ended.outcome;
+            }
+        }
+    }
+
     fn due(&self, now: Timestamp) -> Due {
         let mut row = Self { next_at: None, ..self.clone() };
         let (Some(first), Ok(recurrence)) = (self.next_at, self.spec.recurrence()) else {
@@ -100,7 +112,12 @@ impl Core {
                 break;
             }
         }
-        for (row, skipped) in self.maintain(stamp, |transaction| transaction.each(due, Transaction::fire))? {
+        let fired = self.maintain(stamp, |transaction| transaction.each(due, Transaction::fire))?;
+        for (mut row, skipped) in fired {
+            // The new job can have ended the previous one, to take its key.
+            if let Some(current) = self.jobs.schedules.get(&row.id()) {
+                row.keep_ends(current);
+            }
             if self.jobs.skips.len() < SCHEDULES_MAX {
                 self.jobs.skips.extend(skipped.map(|own| (row.queue.clone(), row.spec.key.clone(), own)));
             }

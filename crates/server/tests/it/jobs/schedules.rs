@@ -180,6 +180,22 @@ async fn a_schedule_keeps_the_outcomes_of_its_last_ten_occurrences() {
 }
 
 #[tokio::test]
+async fn an_occurrence_during_a_cancellation_of_all_jobs_takes_the_key_of_the_last() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.call("send", json!({ "jobs": vec![json!({}); 1_000] })).await.ok();
+    jobs.call("schedule", json!({ "expression": "* * * * *", "job": { "dedup_key": "k" } })).await.ok();
+    jobs.pass(60).await;
+    jobs.server
+        .post("/v1/jobs:commit", json!({ "steps": [{ "queue": "q", "cancel_all": true }] }))
+        .await
+        .ok();
+    let jobs = jobs.restart(60).await;
+    jobs.pass(0).await;
+    let recent = jobs.server.get("/v1/jobSchedules").await.ok()["schedules"][0]["recent"].take();
+    assert_eq!(field(&recent, "outcome"), json!(["sent", "cancelled"]));
+}
+
+#[tokio::test]
 async fn a_look_back_does_not_reach_into_a_pause() {
     for verbs in [&["resumeSchedule"][..], &["resumeSchedule", "unschedule"], &["unschedule"]] {
         let jobs = Jobs::with(json!({})).await;
