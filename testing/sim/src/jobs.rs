@@ -130,6 +130,7 @@ impl Simulation for World {
             after.jobs.values().filter(|job| causes.settles(job, &[JobAction::Resume])).collect();
         for call in self.calls.values_mut() {
             call.unchanged.retain(|job| after.jobs.get(&job.order()) == Some(job) && !resumed.contains(&job));
+            call.awaiting_cancellation.retain(|id| resumed.iter().all(|job| job.row.id != *id));
         }
         self.stored = after;
         Ok(())

@@ -12,9 +12,10 @@ const SEEDS: u64 = 500;
 /// Returns the seed that last detected a rare fault, where the search starts. A stale seed only costs time.
 fn last_known_seed(fault: PlantedFault) -> u64 {
     match fault {
-        PlantedFault::BlockerWithoutChild => 106,
-        PlantedFault::FinalJobReleasedAgain => 18,
-        PlantedFault::ParentCountedTwice => 47,
+        PlantedFault::BlockerWithoutChild => 140,
+        PlantedFault::CancelAllKeepsKey => 43,
+        PlantedFault::FinalJobReleasedAgain => 22,
+        PlantedFault::ParentCountedTwice => 103,
         PlantedFault::PinIgnored => 82,
         PlantedFault::ResumeWaitsForRate => 20,
         PlantedFault::ReviveKeepsEntered => 50,
