@@ -1,6 +1,6 @@
 //! Runs the simulation of calls and `on_failure`. `SIM_SEED=n` runs one seed and prints the end of its trace on failure.
 
-use millpond_sim::run_calls;
+use millpond_sim::{Trace, run_calls};
 
 use crate::driven::{assert_replays, assert_seeds_pass};
 
@@ -32,6 +32,13 @@ const EVENTS: &[&str] = &[
 #[test]
 fn calls_keep_their_guarantees_under_faults() {
     assert_seeds_pass(run_calls, SEEDS_BY_DEFAULT, EVENTS);
+}
+
+#[test]
+fn a_child_can_take_the_id_of_one_that_the_same_commit_cancels() {
+    if let Err(failure) = run_calls(470, Trace::default()) {
+        panic!("{failure}");
+    }
 }
 
 #[test]

@@ -88,7 +88,10 @@ fn reported_by<'a>(commit: &Commit<'a>, copy: &Job) -> Option<Ending<'a>> {
         Some(id) => Fate::Superseded((source.queue.clone(), id)),
         None => Fate::Ended((child_state(source.state?), output)),
     };
-    Some(Ending { job: commit.find(&(source.queue.clone(), source.id))?, fate, order: copy.order() })
+    // A new child can take the ID of a cancelled one in the commit that cancels it.
+    let named = [commit.after, commit.before].map(|stored| stored.find(&source.queue, source.id));
+    let job = named.into_iter().flatten().find(|job| job.order() < copy.order())?;
+    Some(Ending { job, fate, order: copy.order() })
 }
 
 fn superseding_id(output: &str) -> Option<JobId> {
