@@ -96,8 +96,13 @@ impl Stored {
         let is_released = |job: &Job| {
             job.lease() != was.lease() && job.delivery.failure_count == was.delivery.failure_count
         };
-        let job = self.jobs.get(&was.order());
-        new > old && job.is_some_and(|job| job.state() != JobState::Completed && is_released(job))
+        // The same commit can then complete or fail it without a fence. Only a breaker also returns a settled attempt.
+        let has_breaker = before.queues[&was.queue].circuit_breaker.is_some();
+        let is_settled_since =
+            |job: &Job| !has_breaker && job.delivery.delivery_count < was.delivery.delivery_count;
+        let is_revoked =
+            |job: &Job| job.state() != JobState::Completed && is_released(job) || is_settled_since(job);
+        new > old && self.jobs.get(&was.order()).is_some_and(is_revoked)
     }
 
     /// Iterates over a queue's counts of one kind, with the rest of their keys.

@@ -1,8 +1,8 @@
 //! Runs the simulation of calls and `on_failure`. `SIM_SEED=n` runs one seed and prints the end of its trace on failure.
 
-use millpond_sim::{Trace, run_calls};
+use millpond_sim::run_calls;
 
-use crate::driven::{assert_replays, assert_seeds_pass};
+use crate::driven::{assert_cases_pass, assert_replays, assert_seeds_pass};
 
 const SEEDS_BY_DEFAULT: u64 = 20;
 
@@ -35,10 +35,8 @@ fn calls_keep_their_guarantees_under_faults() {
 }
 
 #[test]
-fn a_child_can_take_the_id_of_one_that_the_same_commit_cancels() {
-    if let Err(failure) = run_calls(470, Trace::default()) {
-        panic!("{failure}");
-    }
+fn seeds_with_rare_interleavings_of_calls_pass() {
+    assert_cases_pass(run_calls, &[(470, "a child takes the ID of one that the same commit cancels")]);
 }
 
 #[test]

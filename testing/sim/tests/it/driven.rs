@@ -41,6 +41,15 @@ pub(crate) fn assert_range_passes(run: Run, seeds: u64, events: &[&str]) {
     }
 }
 
+/// Runs seeds beyond the default range, each with the rare case that it reaches.
+pub(crate) fn assert_cases_pass(run: Run, cases: &[(u64, &str)]) {
+    for (seed, case) in cases {
+        if let Err(failure) = run(*seed, Trace::default()) {
+            panic!("{case}: {failure}");
+        }
+    }
+}
+
 pub(crate) fn assert_replays(run: Run) {
     let trace = || run(7, Trace::recording()).map_or_else(|failure| failure.trace, |(_, trace)| trace);
     let first = trace();

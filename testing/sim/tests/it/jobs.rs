@@ -2,7 +2,7 @@
 
 use millpond_sim::run_jobs;
 
-use crate::driven::{assert_replays, assert_seeds_pass};
+use crate::driven::{assert_cases_pass, assert_replays, assert_seeds_pass};
 
 const SEEDS_BY_DEFAULT: u64 = 16;
 
@@ -60,6 +60,17 @@ pub(crate) const EVENTS: [&str; 48] = [
 #[test]
 fn jobs_keep_their_guarantees_under_faults() {
     assert_seeds_pass(run_jobs, SEEDS_BY_DEFAULT, &EVENTS);
+}
+
+#[test]
+fn seeds_with_rare_interleavings_of_jobs_pass() {
+    assert_cases_pass(
+        run_jobs,
+        &[
+            (140, "one commit revokes a lease and fails its job"),
+            (624, "one commit revokes a lease and completes its job"),
+        ],
+    );
 }
 
 #[test]

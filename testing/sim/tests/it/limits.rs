@@ -2,7 +2,7 @@
 
 use millpond_sim::run_limits;
 
-use crate::driven::{assert_replays, assert_seeds_pass};
+use crate::driven::{assert_cases_pass, assert_replays, assert_seeds_pass};
 
 const SEEDS_BY_DEFAULT: u64 = 12;
 
@@ -35,6 +35,11 @@ const EVENTS: &[&str] = &[
 #[test]
 fn limits_and_breakers_keep_their_guarantees_under_faults() {
     assert_seeds_pass(run_limits, SEEDS_BY_DEFAULT, EVENTS);
+}
+
+#[test]
+fn seeds_with_rare_interleavings_of_limits_pass() {
+    assert_cases_pass(run_limits, &[(257, "one commit refunds a timeout and cancels the job")]);
 }
 
 #[test]

@@ -73,7 +73,9 @@ impl<'a> Commit<'a> {
             }
             let action = self.action_on(was);
             let is_timeout = was.delivery.due_at <= self.after.now() || action.is_none();
-            let is_refunded = job.state() <= JobState::Active && attempts_used(job) == attempts_used(was);
+            // The end of its caller can cancel it in the commit that requeues it.
+            let was_requeued = job.state() <= JobState::Active || job.state() == JobState::Cancelled;
+            let is_refunded = was_requeued && attempts_used(job) == attempts_used(was);
             return (is_timeout || action == Some(JobAction::Fail)).then_some(Failure {
                 job,
                 is_step: false,
