@@ -12,7 +12,7 @@ const SEEDS: u64 = 500;
 /// Returns the seed that last detected a rare fault, where the search starts. A stale seed only costs time.
 fn last_known_seed(fault: PlantedFault) -> u64 {
     match fault {
-        PlantedFault::BlockerWithoutChild => 106,
+        PlantedFault::BlockerWithoutChild => 141,
         PlantedFault::CancelAllKeepsKey => 43,
         PlantedFault::FinalJobReleasedAgain => 22,
         PlantedFault::ParentCountedTwice => 103,
