@@ -128,9 +128,11 @@ impl Simulation for World {
         // One commit can cancel a job and resume it, which may leave its row as it was.
         let resumed: Vec<_> =
             after.jobs.values().filter(|job| causes.settles(job, &[JobAction::Resume])).collect();
+        let requeued: Vec<_> =
+            resumed.iter().filter(|job| job.state().is_queued()).map(|job| job.row.id).collect();
         for call in self.calls.values_mut() {
             call.unchanged.retain(|job| after.jobs.get(&job.order()) == Some(job) && !resumed.contains(&job));
-            call.awaiting_cancellation.retain(|id| resumed.iter().all(|job| job.row.id != *id));
+            call.awaiting_cancellation.retain(|id| !requeued.contains(id));
         }
         self.stored = after;
         Ok(())

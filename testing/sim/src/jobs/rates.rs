@@ -72,12 +72,19 @@ impl Starts {
 
     /// Forgets the starts whose leases a commit has revoked. Returns the number of those that it had also granted.
     fn refund(&mut self, commit: &Commit<'_>, queue: &JobQueueRow) -> u64 {
-        let Commit { before, after, .. } = commit;
+        let Commit { before, after, causes } = commit;
         let [old, new] = [before, after].map(|own| own.counters(queue.queue).total_undone);
+        // The commit that revokes a lease can then settle its job without a fence.
+        let is_revoked_and_settled = |was: &Job| {
+            let has_returned_attempt = |job: &Job| job.delivery.delivery_count < was.delivery.delivery_count;
+            new > old
+                && after.jobs.get(&was.order()).is_some_and(has_returned_attempt)
+                && causes.settlements(was).any(|(_, target)| target.generation.is_none())
+        };
+        let is_revoked = |was: &&Job| after.has_revoked(before, was) || is_revoked_and_settled(was);
         let active =
             before.jobs.values().filter(|job| job.delivery.queue == queue.queue && job.lease().is_some());
-        let revoked: Vec<_> =
-            active.filter(|was| after.has_revoked(before, was)).map(|was| Some(was.lease_id())).collect();
+        let revoked: Vec<_> = active.filter(is_revoked).map(|was| Some(was.lease_id())).collect();
         self.0.values_mut().for_each(|starts| starts.retain(|(_, lease)| !revoked.contains(lease)));
         new.saturating_sub(old + revoked.len() as u64)
     }
@@ -96,13 +103,8 @@ impl Stored {
         let is_released = |job: &Job| {
             job.lease() != was.lease() && job.delivery.failure_count == was.delivery.failure_count
         };
-        // The same commit can then complete or fail it without a fence. Only a breaker also returns a settled attempt.
-        let has_breaker = before.queues[&was.queue].circuit_breaker.is_some();
-        let is_settled_since =
-            |job: &Job| !has_breaker && job.delivery.delivery_count < was.delivery.delivery_count;
-        let is_revoked =
-            |job: &Job| job.state() != JobState::Completed && is_released(job) || is_settled_since(job);
-        new > old && self.jobs.get(&was.order()).is_some_and(is_revoked)
+        let job = self.jobs.get(&was.order());
+        new > old && job.is_some_and(|job| job.state() != JobState::Completed && is_released(job))
     }
 
     /// Iterates over a queue's counts of one kind, with the rest of their keys.
