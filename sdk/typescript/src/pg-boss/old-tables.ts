@@ -27,7 +27,7 @@ export async function mayFollowPgBoss(session: Session): Promise<boolean> {
 
 export async function warnOfOldTables(session: Session): Promise<void> {
   const { schema } = session.host.config
-  const command = `npx millpond import-pg-boss --database-url URL --schema '${schema}'`
+  const command = `npx --no millpond import-pg-boss --database-url URL --schema '${schema}'`
   const tables =
     `Schema ${schema} holds pg-boss's tables. Millpond does not use them, so SQL on them has no effect on its jobs. ` +
     `Replace them with views: ${command} --replace-tables`

@@ -21,10 +21,13 @@ export async function prepareSchema(session: Session): Promise<void> {
   session.host.telemetry.setDatabase(contents.database)
   session.hasOldTables = contents.hasTables
   if (contents.hasTables) return warnOfOldTables(session)
+  const warn = (relations: string, problem: string) =>
+    session.alert('pg_boss_views', `SQL on ${relations} will not work: ${problem}`, { schema })
   const problem = await provideViews(session, views, contents).catch(messageOf)
-  if (problem === undefined) return
-  const message = `SQL on ${schema}.job, ${schema}.queue and ${schema}.schedule will not work: ${problem}`
-  session.alert('pg_boss_views', message, { schema })
+  if (problem !== undefined) return warn(`${schema}.job, ${schema}.queue and ${schema}.schedule`, problem)
+  if (!config.persistQueueStats || contents.hasQueueStats) return
+  const statsProblem = await provideQueueStats(views).catch(messageOf)
+  if (statsProblem !== undefined) warn(`${schema}.queue_stats`, statsProblem)
 }
 
 /** Creates the views if the server uses this database. Returns the reason if they are wanted but do not work. */
@@ -47,6 +50,22 @@ async function provideViews(session: Session, views: Views, contents: Contents):
   } catch (error) {
     // Of several processes that start at once, all but one find that the names have just been taken.
     if (!(await views.inspect()).complete) return `the views could not be created: ${messageOf(error)}`
+  }
+  return undefined
+}
+
+/** Adds `queue_stats` in a statement of its own, so that its failure leaves the other views. Returns why it failed. */
+async function provideQueueStats(views: Views): Promise<string | undefined> {
+  const { complete, extraTaken } = await views.inspect()
+  // The server does not use this database.
+  if (!complete) return undefined
+  if (extraTaken.length > 0) return `the schema has another relation named ${extraTaken.join(' and ')}`
+  try {
+    await views.createExtra()
+  } catch (error) {
+    // Another process may have just created it.
+    if ((await views.inspect()).hasQueueStats) return undefined
+    return `the view could not be created: ${messageOf(error)}. An administrator can run: ${views.extraStatement}`
   }
   return undefined
 }

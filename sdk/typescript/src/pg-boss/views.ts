@@ -1,6 +1,6 @@
 /**
- * The views `job`, `queue` and `schedule`, which stand in for pg-boss's tables. They are created only in the database
- * that the server uses, and never in place of another relation.
+ * The views that stand in for pg-boss's tables. They are created only in the database that the server uses, and never
+ * in place of another relation.
  */
 
 import { randomUUID } from 'node:crypto'
@@ -12,6 +12,8 @@ import { quoteIdentifier } from './names.js'
 import type { Db } from './types/index.js'
 
 const VIEWS = ['job', 'queue', 'schedule']
+/** One SQL function creates both. */
+const EXTRA_VIEWS = ['queue_stats', 'version']
 const PROBE_PREFIX = '__millpond__probe-'
 
 /** `$1` is the application's schema, `$2` the server's, and `$3` the environment. Catalogs need no privileges. */
@@ -30,7 +32,8 @@ const INSPECT = `
       left join lateral (select t.oid, t.tgargs, s.nspname as server from pg_trigger t
         join pg_proc p on p.oid = t.tgfoid join pg_namespace s on s.oid = p.pronamespace
         where t.tgrelid = c.oid and t.tgname = 'millpond' and p.proname = 'pg_boss_trigger') t on true
-      where n.nspname = $1::text and c.relname in ('job', 'queue', 'schedule', 'version')))::text as result`
+      where n.nspname = $1::text and c.relname in ('job', 'queue', 'schedule', 'queue_stats', 'version')))::text
+    as result`
 
 /** What a schema holds under the names of the views. */
 export interface Contents {
@@ -48,8 +51,12 @@ export interface Contents {
   foreign: string[]
   /** The names that other relations have taken. */
   taken: string[]
-  /** Whether all three views show this environment. */
+  /** Whether `job`, `queue` and `schedule` all show this environment. */
   complete: boolean
+  /** Whether `queue_stats` shows this environment. */
+  hasQueueStats: boolean
+  /** The names of the extra views that other relations have taken. */
+  extraTaken: string[]
 }
 
 /** The jobs that the views show. */
@@ -86,7 +93,9 @@ export class Views {
       foreign: named('foreign view'),
       taken: named('table', 'other'),
       hasTables: relations.job === 'table' && relations.version === 'table',
-      complete: own.length === VIEWS.length
+      complete: own.length === VIEWS.length,
+      hasQueueStats: relations.queue_stats === 'view',
+      extraTaken: EXTRA_VIEWS.filter((name) => relations[name] !== undefined && relations[name] !== 'view')
     }
   }
 
@@ -115,8 +124,23 @@ export class Views {
   }
 
   /** Creates the schema and the views that are missing, in one statement. */
-  async create(): Promise<void> {
-    const call = `${quoteIdentifier(this.#serverSchema)}.create_pg_boss_views($1::text::name, $2::text)`
+  create(): Promise<void> {
+    return this.#createWith('create_pg_boss_views')
+  }
+
+  /** Also creates `queue_stats` and `version`. */
+  createExtra(): Promise<void> {
+    return this.#createWith('create_pg_boss_extra_views')
+  }
+
+  /** The statement with which another role can do what `createExtra` does. */
+  get extraStatement(): string {
+    const values = [this.schema, this.#environment ?? ''].map((value) => `'${value.replaceAll("'", "''")}'`)
+    return `select ${quoteIdentifier(this.#serverSchema)}.create_pg_boss_extra_views(${values.join(', ')})`
+  }
+
+  async #createWith(functionName: string): Promise<void> {
+    const call = `${quoteIdentifier(this.#serverSchema)}.${functionName}($1::text::name, $2::text)`
     await this.#select(`select (${call})::text as result`, [this.schema, this.#environment])
   }
 

@@ -66,7 +66,7 @@ export interface MaintenanceOptions {
   warningQueueSize?: number
   /** How long workers cache a queue's `notify` setting and ready count. Default 60. */
   queueCacheIntervalSeconds?: number
-  /** Makes `getQueueStats()` return the history in place of the current counts. */
+  /** Makes `getQueueStats()` return the history in place of the current counts, and creates the view `queue_stats`. */
   persistQueueStats?: boolean
   /** 1 to 365. Default 7. */
   queueStatRetentionDays?: number
