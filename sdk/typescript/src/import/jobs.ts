@@ -64,20 +64,22 @@ export class JobImport {
     this.#gathered.set(flow, jobs)
     if (jobs.push(job) < flow.parents.size) return
     this.#gathered.delete(flow)
-    const imported = await this.#report.import('job', [...flow.parents.keys()], () =>
-      flow.obstacle ? { skipped: flow.obstacle } : (this.#obstacle(jobs) ?? this.#sendFlow(flow, jobs))
-    )
+    const copy = () => this.#obstacle(jobs, flow) ?? this.#sendFlow(flow, jobs)
+    if (await this.#report.import('job', [...flow.parents.keys()], copy)) return
     // A blocked job does not hold its key in pg-boss either.
-    for (const member of imported ? [] : jobs.filter(({ blocked }) => !blocked)) {
+    for (const member of jobs.filter(({ blocked }) => !blocked)) {
       this.#holdKey(member, `its FIFO key is held by job ${member.id}, which was skipped`)
     }
   }
 
-  #obstacle(jobs: JobRow[]): Outcome | undefined {
+  #obstacle(jobs: JobRow[], flow?: Flow): Outcome | undefined {
+    const hasExpired = (job: JobRow) => new Date(job.keep_until) <= this.#snapshotTime
+    if (jobs.every(hasExpired)) return 'expired'
+    if (flow?.obstacle) return { skipped: flow.obstacle }
     for (const job of jobs) {
       const held = job.policy === 'key_strict_fifo' ? this.#heldKeys.get(keyOf(job)) : undefined
       if (held) return { skipped: held }
-      if (new Date(job.keep_until) <= this.#snapshotTime) return { skipped: `the retention of job ${job.id} has ended` }
+      if (hasExpired(job)) return { skipped: `the retention of job ${job.id} has ended` }
     }
     return undefined
   }

@@ -1,4 +1,4 @@
-/** The outcome of each item of an import: counted, printed if it was skipped, and otherwise added to the ledger. */
+/** The outcome of each item of an import: counted, printed if it stays behind, and otherwise added to the ledger. */
 
 import { AssertionError } from 'node:assert'
 import { MillpondError } from '../base/errors.js'
@@ -8,15 +8,15 @@ const KINDS = ['queue', 'subscription', 'schedule', 'job'] as const
 
 export type Kind = (typeof KINDS)[number]
 
-/** `present` means that the destination already had the item. */
-export type Outcome = 'imported' | 'present' | { skipped: string }
+/** `present`: the destination already had the item. `expired`: pg-boss is due to delete it, so it needs no remedy. */
+export type Outcome = 'imported' | 'present' | 'expired' | { skipped: string }
 
 /** The statuses with which the server refuses one item, as opposed to failing as a whole. */
 const REFUSALS = [400, 404, 409, 413, 422]
 
 export class Report {
   readonly #ledger: Ledger
-  readonly #counts = new Map(KINDS.map((kind) => [kind, { imported: 0, present: 0, skipped: 0 }]))
+  readonly #counts = new Map(KINDS.map((kind) => [kind, { imported: 0, present: 0, skipped: 0, expired: 0 }]))
 
   constructor(ledger: Ledger) {
     this.#ledger = ledger
@@ -36,7 +36,8 @@ export class Report {
     }
     const outcome = await attempt(copy)
     for (const entry of entries) {
-      if (typeof outcome === 'string') this.#ledger.add(entry)
+      if (outcome === 'expired') console.log(`expired ${entry}: its retention has ended, so it is not imported`)
+      else if (typeof outcome === 'string') this.#ledger.add(entry)
       else console.log(`skipped ${entry}: ${outcome.skipped}`)
     }
     counts[typeof outcome === 'string' ? outcome : 'skipped'] += entries.length
@@ -49,8 +50,9 @@ export class Report {
   }
 
   printTotals(): void {
-    for (const [kind, { imported, present, skipped }] of this.#counts) {
-      console.log(`${kind}s: ${imported} imported, ${present} already present, ${skipped} skipped`)
+    for (const [kind, { imported, present, skipped, expired }] of this.#counts) {
+      const totals = `${kind}s: ${imported} imported, ${present} already present, ${skipped} skipped`
+      console.log(expired > 0 ? `${totals}, ${expired} expired` : totals)
     }
   }
 }

@@ -40,6 +40,8 @@ async function relationsOf(schema) {
 }
 
 const VIEWS = ['job VIEW', 'queue VIEW', 'schedule VIEW']
+const ALL_VIEWS = ['job VIEW', 'queue VIEW', 'queue_stats VIEW', 'schedule VIEW', 'version VIEW']
+const HISTORY = { persistQueueStats: true }
 
 test('instances that start at once create the views once, and restore one that was dropped', async (t) => {
   const started = await Promise.all(Array.from({ length: 6 }, () => start(t, '"At Once"')))
@@ -51,6 +53,15 @@ test('instances that start at once create the views once, and restore one that w
   await sql('drop view "At Once".job')
   assert.equal((await start(t, '"At Once"')).warnings, '')
   assert.deepEqual(await relationsOf('At Once'), VIEWS)
+})
+
+test('instances that start at once, with and without persistQueueStats, create every view', async (t) => {
+  const schema = uniqueSchema()
+  const started = await Promise.all([{}, HISTORY, {}, HISTORY].map((options) => start(t, schema, options)))
+  assert.deepEqual([started.map(({ warnings }) => warnings).join(''), await relationsOf(schema)], ['', ALL_VIEWS])
+  await sql(`drop view ${schema}.queue_stats`)
+  assert.equal((await start(t, schema, { ...HISTORY, migrate: false })).warnings, '')
+  assert.deepEqual(await relationsOf(schema), ALL_VIEWS)
 })
 
 test('a start after the schema was dropped warns once that the queues were kept', async (t) => {
@@ -82,13 +93,14 @@ test('a schema-only copy, and a schema whose tables were truncated, start empty 
   await sendOne(database)
 })
 
-test('queue_stats and version are created on request, agree with the API, and are read-only', async (t) => {
+test('persistQueueStats creates queue_stats and version, which agree with the API and are read-only', async (t) => {
   const schema = uniqueSchema()
-  const { boss } = await start(t, schema, { persistQueueStats: true })
+  const { boss } = await start(t, schema, HISTORY)
   await boss.createQueue('a/q')
   await boss.insert('a/q', [{}, {}])
   await boss.complete('a/q', await boss.fetch('a/q'))
   await boss.supervise()
+  assert.deepEqual(await relationsOf(schema), ALL_VIEWS)
   const create = `select millpond.create_pg_boss_extra_views('${schema}', '${environmentOf(schema)}')`
   await sql(`${create}; ${create}; create role monitor login; grant usage on schema ${schema} to monitor;
     grant select on all tables in schema ${schema} to monitor`)
@@ -144,11 +156,28 @@ test('a role that may not create the views is warned, and starts', async (t) => 
   await sql(`create schema ${schema} authorization app`)
   assert.equal((await start(t, schema, options)).warnings, '')
   assert.deepEqual(await sql(`select from ${schema}.job`, 'app'), [])
+
+  await sql(`revoke create on schema ${schema} from app`)
+  const { warnings } = await start(t, schema, { ...options, ...HISTORY })
+  const [, remedy] = /^SQL on \w+\.queue_stats will not work: .*permission denied.* can run: (.*)$/.exec(warnings)
+  await sql(remedy)
+  assert.equal((await start(t, schema, { ...options, ...HISTORY })).warnings, '')
 })
+
+for (const name of ['queue_stats', 'version']) {
+  test(`a table named ${name} stays, and causes a warning only with persistQueueStats`, async (t) => {
+    const schema = uniqueSchema()
+    await sql(`create schema ${schema}; create table ${schema}.${name} ()`)
+    const { warnings } = await start(t, schema, HISTORY)
+    assert.match(warnings, new RegExp(`^SQL on \\w+.queue_stats will not work: .*another relation named ${name}$`))
+    assert.deepEqual(await relationsOf(schema), [...VIEWS, `${name} BASE TABLE`].sort())
+    assert.equal((await start(t, schema)).warnings, '')
+  })
+}
 
 test('views are not created for another server, nor in place of other relations', async (t) => {
   const [elsewhere, taken, missing] = [uniqueSchema(), uniqueSchema(), uniqueSchema()]
-  assert.equal((await start(t, elsewhere, { url: undefined, dataDir: temporaryDirectory() })).warnings, '')
+  assert.equal((await start(t, elsewhere, { url: undefined, dataDir: temporaryDirectory(), ...HISTORY })).warnings, '')
   await sql(`create schema ${taken}; create table ${taken}.schedule ()`)
   assert.match((await start(t, taken)).warnings, /another relation named schedule/)
   assert.match((await start(t, missing, { createSchema: false })).warnings, /createSchema is false/)
@@ -161,6 +190,25 @@ test('views that show other jobs cause a warning', async (t) => {
   assert.match((await start(t, schema, { environment: environmentOf('moved') })).warnings, /another environment/)
   const { warnings } = await start(t, schema, { url: undefined, dataDir: temporaryDirectory() })
   assert.match(warnings, /does not use this database/)
+})
+
+test('expired jobs do not prevent the replacement, unless their flow has a job that has not expired', async (t) => {
+  const schema = uniqueSchema()
+  const ids = await onReference('installation', 'writeTraced', postgres.url, schema, {})
+  const expire = (id) => sql(`update ${schema}.job set keep_until = now() - interval '1s' where id = '${id}'`)
+  const replace = () =>
+    runImport('--database-url', postgres.url, '--schema', schema, '--url', server.url, '--replace-tables')
+  await Promise.all(ids.slice(0, 2).map(expire))
+  const refused = await replace()
+  assert.match(refused.stdout, /^jobs: 0 imported, 0 already present, 2 skipped, 1 expired$/m)
+  assert.equal(refused.code, 4)
+
+  await expire(ids[2])
+  const { code, stdout } = await replace()
+  for (const id of ids) assert.match(stdout, new RegExp(`^expired job q ${id}: its retention has ended`, 'm'))
+  assert.deepEqual([code, await relationsOf(schema)], [0, VIEWS])
+  assert.deepEqual(await (await start(t, schema)).boss.findJobs('q'), [])
+  assert.equal((await sql(`select from ${schema}_old.job`)).length, 3)
 })
 
 test("pg-boss's tables cause a warning until the import replaces them", async (t) => {
@@ -187,7 +235,7 @@ test("pg-boss's tables cause a warning until the import replaces them", async (t
   await refuses(1, /"switched_old" already exists/)
   await sql(`drop schema ${schema}_old`)
   await refuses(4, /not replaced, because items were skipped/)
-  assert.match((await start(t, schema)).warnings, /SQL on them has no effect.*--replace-tables/)
+  assert.match((await start(t, schema, HISTORY)).warnings, /SQL on them has no effect.*npx --no .*--replace-tables/)
 
   await onReference('installation', 'clearObstacles', postgres.url, schema, ids)
   await sql(`delete from ${schema}.job where name = 'stately';
