@@ -26,10 +26,10 @@ after(async () => {
   await postgres.stop()
 })
 
-async function transaction(end, body) {
+async function transaction(end, body, begin = 'begin') {
   const db = await pool.connect()
   try {
-    await db.query('begin')
+    await db.query(begin)
     await body(db)
     await db.query(end)
   } finally {
@@ -51,7 +51,8 @@ const completing = (end, { complete }) => transaction(end, (db) => complete({ db
 const thrown = new Error('afterwards')
 
 for (const [end, name, finish, state, events, errors] of [
-  ['commit', 'returns', () => 'own', 'completed', [['completed', 'sql']], []],
+  ['commit', 'returns nothing', () => {}, 'completed', [['completed', 'sql']], []],
+  ['commit', 'returns its output', () => 'sql', 'completed', [['completed', 'sql']], []],
   ['commit', 'throws', () => Promise.reject(thrown), 'completed', [['completed', 'sql']], [thrown]],
   ['commit', 'snoozes', () => Promise.reject(new SnoozeError({ delayMs: 0 })), 'completed', [['completed', 'sql']], []],
   ['rollback', 'throws', () => Promise.reject(thrown), 'failed', [['failed', thrown]], []]
@@ -65,6 +66,51 @@ for (const [end, name, finish, state, events, errors] of [
     if (state === 'completed') assert.equal(job.output, events[0][1])
   })
 }
+
+for (const kind of ['work', 'workTask']) {
+  test(`another result after a commit is ignored, with one warning per queue: ${kind}`, async (t) => {
+    const created = millpond.jobQueue(`queue-${++queues}`)
+    await created.create()
+    const { queue, errors, [kind]: work } = await observe(t, server.url, created)
+    for (const [result, warnings] of [
+      [{ total: 1 }, 0],
+      [{ total: 2 }, 1],
+      [{ total: 3 }, 1]
+    ]) {
+      const { id } = await queue.send({})
+      const worker = await work(async (_, { complete }) => {
+        await transaction('commit', (db) => complete({ db, output: { total: 1 } }))
+        return result
+      })
+      assert.deepEqual(await queue.result(id), { total: 1 })
+      await worker.stop({ timeoutMs: 600_000 })
+      assert.equal(errors.length, warnings)
+    }
+    assert.match(errors[0].message, /queue-\d+ .* is ignored.*complete\(\{ db, output \}\)/)
+  })
+}
+
+test("a queue's first completion under repeatable read fails with its remedy", async (t) => {
+  const begin = 'begin isolation level repeatable read; select 1'
+  let refusal
+  const { job } = await run(t, async (context) => {
+    const complete = () => transaction('commit', (db) => context.complete({ db }), begin)
+    await complete().catch((error) => (refusal = error))
+    await complete()
+  })
+  assert.deepEqual([job.state, job.retryCount, refusal.code], ['completed', 0, 'invalid_field'])
+  assert.match(refusal.message, /repeat the transaction, or call allow_sql_settle/)
+
+  const created = millpond.jobQueue(`queue-${++queues}`)
+  await created.create({ retryLimit: 0 })
+  await pool.query('select millpond.allow_sql_settle($1)', [created.name])
+  const { id } = await created.send({})
+  const worker = await created.work((_, { complete }) =>
+    transaction('commit', (db) => complete({ db, output: 1 }), begin)
+  )
+  t.after(() => worker.stop())
+  assert.equal(await created.result(id), 1)
+})
 
 test('a handler that returns after a rollback completes its job, with a warning', async (t) => {
   const { job, events, errors } = await run(t, (context) => {

@@ -58,9 +58,10 @@ export interface WorkContext<Output = unknown> extends JobContext {
   readonly failure?: JobFailure | undefined
   /**
    * Completes the job in the transaction `db`, so that the handler's writes and the completion commit together. After
-   * a commit, the handler's result is ignored and its error goes to `onError`. After a rollback, they settle the job as
-   * usual. It rejects with `lease_lost` or the reason of `signal` if the attempt has ended; let that roll back. It
-   * returns `output`, so that a handler which returns the call has that result type.
+   * a commit, the handler's error goes to `onError`, and a result other than `output` is ignored with one warning per
+   * queue. After a rollback, they settle the job as usual. It rejects with `lease_lost` or the reason of `signal` if
+   * the attempt has ended; let that roll back. It returns `output`, so that a handler which returns the call has that
+   * result type.
    */
   complete<Given extends Output = Output>(this: void, options: CompleteOptions<Given>): Promise<Given>
 }

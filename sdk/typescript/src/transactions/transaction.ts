@@ -25,6 +25,8 @@ const PROBE = `
 
 const SERVER_DATABASE = "must be a transaction on the Millpond server's PostgreSQL database"
 const REMEDY = 'Otherwise make the call after the commit, without db'
+const SNAPSHOT_TOO_OLD =
+  " in a snapshot from before the queue's first complete(); repeat the transaction, or call allow_sql_settle during setup"
 export const ABORTED = '; the transaction is aborted'
 
 /** The error codes of the SQLSTATEs that the functions raise. */
@@ -153,7 +155,7 @@ function fromSqlError(error: unknown, pathOf?: (index: number) => string): unkno
   const name = code === '22023' ? /^[a-z_]+/.exec(rest)?.[0] : undefined
   const field = code === 'MP012' ? 'db' : name && path + clientField(name).name
   const problem = name ? field + rest.slice(name.length) : rest
-  const hint = code === 'MP012' ? ' in a snapshot from before the first use of settledBySql' : ''
+  const hint = code === 'MP012' ? SNAPSHOT_TOO_OLD : ''
   const isMissingBatch = code === '42704' && message.startsWith('there is no batch ')
   return new MillpondError(isMissingBatch ? 'job_not_found' : CODES[code], `${problem}${hint}${ABORTED}`, {
     field,

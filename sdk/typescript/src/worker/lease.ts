@@ -1,5 +1,7 @@
 /** A worker's lease on one job. README.md draws its states. */
 
+import { isDeepStrictEqual } from 'node:util'
+
 import { now } from '../base/clock.js'
 import { hasCode, MillpondError } from '../base/errors.js'
 import { storedError } from '../base/stored-error.js'
@@ -236,6 +238,15 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
     this.#owner.report(new MillpondError('invalid_state', message, { value: id }))
   }
 
+  #warnIfIgnored({ output }: Settlement, completion: Settlement): void {
+    if (output === undefined || output === null || isDeepStrictEqual(output, completion.output)) return
+    if (!this.#owner.session.noteIgnoredResult(this.queue)) return
+    const message =
+      `the handler of ${this.queue} returned a value that is ignored, because its complete() had committed; ` +
+      'pass the result as complete({ db, output })'
+    this.#owner.report(new MillpondError('invalid_state', message, { value: this.job.id }))
+  }
+
   /** Returns once the server has responded to a heartbeat, which a lost lease sends only for this. */
   async #waitForServer(): Promise<void> {
     await this.renew()
@@ -294,6 +305,7 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
       if (outcome === 'lost') break
       if (outcome === 'committed') {
         if ('reason' in settlement) this.#owner.report(settlement.reason)
+        else this.#warnIfIgnored(settlement, completion)
         return completion
       }
       await pauseBeforeRetry()

@@ -49,6 +49,7 @@ export class Session {
   readonly workers = new Set<{ stop(options?: { timeoutMs?: number }): Promise<void> }>()
   /** The leases of running attempts, by job ID. */
   readonly leases = new TransientMap<string, RunningLease>()
+  readonly #queuesWithIgnoredResult = new Set<string>()
 
   constructor(connection: Connection, tracing = nativeTracing(connection, false)) {
     this.tracing = tracing
@@ -69,6 +70,13 @@ export class Session {
       if (job.leaseGeneration !== undefined && job.leaseGeneration !== lease.job.leaseGeneration) continue
       lease.noteSettled(job === lease.job ? 'handler' : 'application')
     }
+  }
+
+  /** Notes that a handler's result came after its own completion. Returns whether that is the first on this queue. */
+  noteIgnoredResult(queue: string): boolean {
+    const isFirst = !this.#queuesWithIgnoredResult.has(queue)
+    this.#queuesWithIgnoredResult.add(queue)
+    return isFirst
   }
 
   /** Sends what the handlers of these jobs have reported, if anything. The server refuses that once a job is settled. */
