@@ -145,6 +145,21 @@ describe('progress and logs', () => {
     assert.deepEqual([job.output, errors], ['kept', ['report_dropped']])
   })
 
+  for (const last of [100, undefined]) {
+    test(`do not wait for earlier progress that is in flight, ${last ? 'and replace' : 'but keep'} it`, async (t) => {
+      let isHeld = false
+      const handler = async (_, { progress, log }) => {
+        progress(50)
+        await eventually('the report is in flight', () => isHeld)
+        if (last) progress(last)
+        log('last')
+      }
+      const refuse = (seen) => isReport(seen) && new Promise(() => (isHeld = true))
+      const { job, errors } = await run(t, handler, { refuse })
+      assert.deepEqual([job.progress, texts(job), errors], [last ?? 50, ['last'], []])
+    })
+  }
+
   test('cost no request unless they are used', async (t) => {
     assert.deepEqual((await run(t, () => {})).reports, [])
   })

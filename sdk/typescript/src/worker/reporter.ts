@@ -164,6 +164,7 @@ export class Reporter {
     if (this.#hasUnsent() && bytes <= CARRIED_LOG_BYTES_MAX && server.supports('report')) {
       this.#state = 'reserved'
       // The server would ignore a report that the last one had overtaken.
+      if (this.#hasBuffered()) this.#absorbProgress()
       if (this.#current && this.#hasBuffered()) await this.#finishSending()
       try {
         const result = this.#hasUnsent() ? await settle((this.#current ??= this.#takeBuffer())) : undefined
@@ -197,6 +198,14 @@ export class Reporter {
 
   #hasBuffered(): boolean {
     return this.#progress !== undefined || this.#lines.length > 0 || this.#chunks?.hasUntaken === true
+  }
+
+  /** Moves the current report into the buffer if it has only progress, which is safe to send twice. */
+  #absorbProgress(): void {
+    const report = this.#current
+    if (!report || report.logs || report.dropped_count || report.chunks) return
+    this.#progress ??= JSON.stringify(report.progress)
+    this.#current = undefined
   }
 
   /** Waits until `#run` has ended, and gives up the current report if that takes too long. */
