@@ -1,8 +1,10 @@
 /** The calls of a task and its handles on their job queue, each in a request of its own. */
 
 import { newJobId } from '../base/ids.js'
+import { IS_WORKERD } from '../base/runtime.js'
 import { call } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
+import { isTransient } from '../http/http-connection.js'
 import { pollResult } from '../queues/result-polls.js'
 import { jobInputOf, ofGeneratedId, requeueFields } from '../send/one-job.js'
 import type { JobCalls } from '../tasks/handle.js'
@@ -59,6 +61,20 @@ export class DirectQueue<Result> implements JobCalls<Result> {
 
   async #change(verb: 'cancel' | 'retry', job: object): Promise<string[]> {
     const path = `${jobQueuePath(this.name)}:${verb}`
-    return (await call<{ ids: string[] }>(this.#connection, 'POST', path, { body: { jobs: [job] } })).ids
+    const deadline = this.#connection.deadline()
+    if (IS_WORKERD) await this.#waitForServer(deadline)
+    return (await call<{ ids: string[] }>(this.#connection, 'POST', path, { body: { jobs: [job] }, deadline })).ids
+  }
+
+  /**
+   * Repeats a read until the server responds, even with a refusal. workerd reports a refused connection as a lost one,
+   * after which a change cannot be repeated.
+   */
+  async #waitForServer(deadline: number): Promise<void> {
+    try {
+      await this.#connection.request('GET', jobQueuePath(this.name), { deadline })
+    } catch (error) {
+      if (isTransient(error)) throw Object.assign(error, { effect: 'none' })
+    }
   }
 }

@@ -5,6 +5,7 @@ import { test } from 'node:test'
 
 import { Millpond } from '../../dist/index.js'
 import { blocks } from '../support/page.mjs'
+import { startProxy } from '../support/proxy.mjs'
 import { repository, startServer } from '../support/server.mjs'
 import { bundle, startWorkerd } from './runtimes.mjs'
 import { messagesOf, runScenarios } from './scenarios.mjs'
@@ -25,6 +26,25 @@ test('the main client refuses an attached server on workerd', async (t) => {
     export default { fetch: () => Millpond.connect({ dataDir: 'data' }).catch((error) => new Response(error.message)) }`
   const url = await startWorkerd(t, await bundle('main', '', source), 'main')
   assert.match(await (await fetch(url)).text(), /^url must be/)
+})
+
+test("the edge client's cancel and retry wait for the server, and are sent once", async (t) => {
+  const server = await startServer()
+  t.after(() => server.stop())
+  const proxy = await startProxy(t, server.url)
+  const url = await startWorkerd(t, await bundle('edge', proxy.url), 'edge')
+  const call = async (method, id, ...args) =>
+    (await fetch(url, { method: 'POST', body: JSON.stringify({ method, id, args, queue: 'q' }) })).json()
+  const { id } = (await call('enqueue', null, 1)).value
+  for (const [method, value] of Object.entries({ retry: false, cancel: true })) {
+    // To workerd, a refused connection is the same as one that closes without a response.
+    let failures = 2
+    proxy.refuse = () => failures-- > 0 && Promise.reject(new Error('closed'))
+    assert.deepEqual(await call(method, id), { value })
+  }
+  proxy.drop = ({ verbs }) => verbs.includes('retry')
+  assert.equal((await call('retry', id)).error.code, 'connection_lost')
+  assert.equal(proxy.requests.filter(proxy.drop).length, 2)
 })
 
 test("the guide's Worker sends and follows a job", async (t) => {
