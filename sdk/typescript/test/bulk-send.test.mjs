@@ -34,11 +34,15 @@ test('a page is stored while the response to the one before it is outstanding', 
   assert.deepEqual(await stored(), numbers(1500))
 })
 
-test('a page that overtakes the one before it is sent again', async (t) => {
+test('a page that overtakes the one before it is sent again, and the next one does not overtake that', async (t) => {
   const { proxy, proxied, stored } = await setUp(t)
   proxy.refuse = async (request) => void (startsAt(0)(request) && (await answered(proxy, 1000)))
   await proxied.sendAll(jobs(2500))
   assert.equal(proxy.requests.filter(startsAt(1000)).length, 2)
+  assert.deepEqual(
+    proxy.requests.filter(startsAt(2000)).map(({ body }) => JSON.parse(body).after),
+    [undefined]
+  )
   assert.deepEqual(await stored(), numbers(2500))
 })
 

@@ -22,13 +22,18 @@ export async function sendInPages<Job extends Item>(jobs: Job[], limits: Limits,
     return most.slice(0, countThatFits(most, limits))
   }
   let early: Promise<SendOutcome[]> | undefined
+  let hasEarlyFailed = false
   for (let page = pageAt(0); page.length > 0;) {
     const own = page
     const sending = early?.catch((error: unknown) => repeat(poster.post(own), error)) ?? poster.post(own)
     page = pageAt(results.length + own.length)
-    const overlaps = page.length > 0 && poster.mayOverlap(own) && poster.mayOverlap(page)
+    // The next page would overtake the repeat and be refused too, and so would every later one.
+    const overlaps = !hasEarlyFailed && page.length > 0 && poster.mayOverlap(own) && poster.mayOverlap(page)
     early = overlaps ? poster.post(page, own.at(-1)?.id) : undefined
-    const ended = early?.catch(() => {})
+    hasEarlyFailed = false
+    const ended = early?.catch(() => {
+      hasEarlyFailed = true
+    })
     try {
       results.push(...(await sending))
     } catch (error) {
