@@ -97,3 +97,35 @@ def test_autocommit_and_an_output_that_is_not_json_are_refused(local, drain, dat
     drain()
     assert "autocommit" in failure(outside)["message"]
     assert "not set" in failure(invalid)["message"]
+
+
+def test_a_result_other_than_the_output_warns_once_per_task(local, drain, database, logged):
+    def charge(result):
+        with psycopg.connect(database) as connection:
+            current_job().complete(connection=connection, output=(1, 2))
+        return result
+
+    handles = [local.task(name=name)(charge).enqueue(result) for name, result in (("nothing", None), ("equal", [1, 2]))]
+    other = local.task(name="other")(charge)
+    handles += [other.enqueue("lost"), other.enqueue("lost too")]
+    drain()
+    assert [handle.result(0) for handle in handles] == [[1, 2]] * 4
+    [warning] = logged()
+    assert "of other " in warning and "complete(connection=..., output=...)" in warning
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_a_queues_first_complete_under_repeatable_read_works_or_has_a_remedy(local, drain, database, has_snapshot):
+    @local.task(retry_limit=1, retry_delay=0, retry_backoff=False)
+    def charge():
+        with psycopg.connect(database) as connection:
+            connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
+            if has_snapshot:
+                connection.execute("insert into charges values (1)")
+            current_job().complete(connection=connection)
+
+    handle = charge.enqueue()
+    drain()
+    assert handle.result(0) is None
+    remedies = ["allow_sql_settle" in attempt.error for attempt in handle.get().attempts]
+    assert (remedies, charges(database)) == ([True] * has_snapshot, has_snapshot)

@@ -1,12 +1,13 @@
 import asyncio
 import time
 from contextlib import closing
+from datetime import date
 
 import psycopg
 import psycopg2
 import pytest
 import sqlalchemy
-from psycopg.rows import dict_row
+from psycopg.rows import class_row, dict_row
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 from support import WAIT, Server, eventually
@@ -40,8 +41,9 @@ def tasks(database, load_tasks):
         lambda url: Session(engine(url)),
         lambda url: Session(binds={ORDERS: engine(url), CACHE: sqlalchemy.create_engine("sqlite://")}),
         lambda url: psycopg.connect(url, cursor_factory=psycopg.RawCursor),
+        lambda url: psycopg.connect(url, row_factory=class_row(date)),
     ],
-    ids=["psycopg", "psycopg2", "sqlalchemy", "session", "binds", "raw cursor"],
+    ids=["psycopg", "psycopg2", "sqlalchemy", "session", "binds", "raw cursor", "class row"],
 )
 def test_a_rollback_enqueues_nothing(tasks, database, connect, logged):
     with closing(connect(database)) as connection:
@@ -214,3 +216,15 @@ def test_autocommit_is_reported_by_a_send_and_refused_by_a_batch(tasks, database
         assert ["autocommit" in line for line in logged()] == [True]
         with pytest.raises(MillpondError, match="autocommit"):
             tasks.app.create_batch(final=tasks.echo.prepare(2), connection=connection)
+
+
+def test_under_repeatable_read_a_new_queue_needs_only_to_precede_the_callers_first_statement(tasks, database):
+    late = tasks.app.job_queue("late")
+    with psycopg.connect(database) as connection:
+        connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
+        batch = tasks.app.send_batch([tasks.echo.prepare(1)], final=tasks.echo.prepare(2), connection=connection)
+        refusal = pytest.raises(MillpondError, late.send, connection=connection)
+        refusal.match("repeatable read transaction that began before the queue late.*repeat the transaction")
+        connection.commit()
+        handle = late.send(3, connection=connection)
+    assert (len(list(batch.members())), handle.get().data) == (1, 3)

@@ -194,8 +194,9 @@ class JobContext(StepMethods, CallMethods):
     def complete(self, *, connection: object, output: object = None) -> object:
         """Completes the job when the connection's transaction commits, and returns `output`.
 
-        After a commit, the task's own result or exception is ignored. After a rollback, it settles the job as usual.
-        Raises `lease_lost` if the attempt has ended, so that the transaction rolls back.
+        After a commit, the task's own exception is ignored, and so is its result, with a warning if it differs. After a
+        rollback, they settle the job as usual. Raises `lease_lost` if the attempt has ended, so that the transaction
+        rolls back.
 
         Inline, and in a test without PostgreSQL, the job completes with `output` when the task returns.
         """

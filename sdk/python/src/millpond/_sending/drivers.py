@@ -38,7 +38,7 @@ def is_in_transaction(driver: Any) -> bool:
 
 @dataclass(slots=True)
 class Statement:
-    """A query with `:name` parameters, for at most one row with the column `id`."""
+    """A query with `:name` parameters, for at most one row with one column."""
 
     connection: Any
     text: str
@@ -48,6 +48,7 @@ class Statement:
         if self._is_sqlalchemy(awaited=False):
             return _sqlalchemy_outcome(self._execute_with_sqlalchemy())
         with self.connection.cursor() as cursor:
+            _return_tuples(cursor)
             cursor.execute(*self._for_cursor(cursor))
             return _outcome(cursor.fetchall(), getattr(cursor, "connection", None))
 
@@ -55,6 +56,7 @@ class Statement:
         if self._is_sqlalchemy(awaited=True):
             return _sqlalchemy_outcome(await self._execute_with_sqlalchemy())
         async with self.connection.cursor() as cursor:
+            _return_tuples(cursor)
             await cursor.execute(*self._for_cursor(cursor))
             return _outcome(await cursor.fetchall(), getattr(cursor, "connection", None))
 
@@ -95,6 +97,12 @@ class Statement:
         return "sqlalchemy" in packages
 
 
+def _return_tuples(cursor: Any) -> None:
+    """The application's row factory may not accept the column, as with psycopg's `class_row`."""
+    if (psycopg := sys.modules.get("psycopg")) and isinstance(cursor, psycopg.Cursor | psycopg.AsyncCursor):
+        cursor.row_factory = psycopg.rows.tuple_row
+
+
 def _only_bind(session: Any) -> object:
     """Returns the PostgreSQL engine of a session that has one for each model, and no default."""
     # The attribute is private before SQLAlchemy 2.1.
@@ -119,13 +127,13 @@ def _outcome(rows: list[Any], driver: Any) -> Outcome:
         has_committed = not driver.is_in_transaction()
     else:
         has_committed = getattr(getattr(driver, "info", None), "transaction_status", None) == _IDLE
-    return Outcome(_id_column(rows[0]) if rows else None, has_committed, driver)
+    return Outcome(_only_column(rows[0]) if rows else None, has_committed, driver)
 
 
-def _id_column(row: Any) -> str:
+def _only_column(row: Any) -> str:
     """Returns a row's only column, whichever row factory the application has set."""
     if isinstance(row, Mapping):
-        return str(row["id"])
+        return str(next(iter(row.values())))
     if isinstance(row, tuple | list):
         return str(row[0])
     return str(getattr(row, "id", row))

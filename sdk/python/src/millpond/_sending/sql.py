@@ -27,6 +27,10 @@ _STATEMENT = """
         cast(:queue as text), cast(cast(:jobs as text) as jsonb), cast(cast(:options as text) as jsonb)
     )) as input (q, jobs, options)
     where "{schema}".job_queue_uid(q, options) = cast(:uid as text) and cast(:database as text) in ('', {database_id})"""
+# Unlike a `select`, it takes no snapshot, which would hide a queue that the call goes on to create or change.
+_SHOW_ISOLATION = "show transaction_isolation"
+_ONE_SNAPSHOT = ("repeatable read", "serializable")
+_SETTLEMENT_NOT_ALLOWED = "MP012"
 _UNDEFINED_SCHEMA = "3F000"
 _UNDEFINED_FUNCTION = "42883"
 _CODES = {
@@ -34,13 +38,13 @@ _CODES = {
     "42704": "not_found",
     "55000": "invalid_state",
     "MP011": "lease_lost",
-    "MP012": "invalid_state",
+    _SETTLEMENT_NOT_ALLOWED: "invalid_state",
 }
 
 
 def require_transaction(connection: object) -> Operation[object]:
     """Returns the driver's own connection."""
-    outcome: Outcome = yield Statement(connection, "select 1 as id", {})
+    outcome: Outcome = yield Statement(connection, _SHOW_ISOLATION, {})
     if outcome.has_committed:
         raise invalid_connection(
             "is in autocommit mode: begin a transaction, so that this call commits with your writes"
@@ -69,6 +73,11 @@ def call_in_transaction(
         if state not in _CODES:
             raise
         problem = str(error.__cause__ or error).splitlines()[0]
+        if state == _SETTLEMENT_NOT_ALLOWED:
+            problem += (
+                " in a snapshot from before the queue's first complete(): repeat the transaction, or call the SQL "
+                "function allow_sql_settle during setup"
+            )
         raise MillpondError(_CODES[state], f"{problem}; the transaction is aborted") from error
 
 
@@ -100,8 +109,19 @@ def send_in_transaction(
             if _sql_state(error) == _UNDEFINED_SCHEMA:
                 raise invalid_connection(f"{OTHER_DATABASE}, but it has no schema {server.schema}. {REMEDY}") from error
             raise
-    raise invalid_connection(
-        f"{OTHER_DATABASE}, not to a copy or branch, with a snapshot that includes the queue {queues[0]}. {REMEDY}"
+    raise (yield from _explain_missing_queue(client, connection, queues[0]))
+
+
+def _explain_missing_queue(client: Client, connection: object, queue: str) -> Operation[MillpondError]:
+    isolation, *_ = yield Statement(connection, _SHOW_ISOLATION, {})
+    database_id, *_ = yield Statement(connection, f"select {DATABASE_ID} as id", {})
+    if isolation in _ONE_SNAPSHOT and database_id == client.connection.databases.expected:
+        return invalid_connection(
+            f"is in a {isolation} transaction that began before the queue {queue} was created: repeat the transaction, "
+            "or start a worker before the first send"
+        )
+    return invalid_connection(
+        f"{OTHER_DATABASE}, not to a copy or branch, with a snapshot that includes the queue {queue}. {REMEDY}"
     )
 
 

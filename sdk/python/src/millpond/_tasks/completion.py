@@ -8,11 +8,13 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from .._codec import PLAIN
 from .._errors import MillpondError, TerminalError
 from .._operation import Operation
 from .._records import Wire
 from .._send import Sender
 from .._sending.sql import require_transaction
+from .rules import TaskRules
 
 if TYPE_CHECKING:
     from .._context import JobContext
@@ -34,6 +36,15 @@ class Completion:
     connection: object = None
     """Kept until the attempt ends, because freeing it would roll back and hide a forgotten commit."""
     driver: object = None
+
+    def ignores(self, returned: object, rules: TaskRules) -> bool:
+        """Returns whether a commit loses the task's return value. Compares plain JSON, because a codec can be random."""
+        if returned is None or returned is self.result:
+            return False
+        try:
+            return rules.output(returned, PLAIN) != rules.output(self.result, PLAIN)
+        except TerminalError:
+            return True
 
     def free(self) -> None:
         self.connection = None

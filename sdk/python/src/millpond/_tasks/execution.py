@@ -34,6 +34,7 @@ from .._options import duration
 from .._records import Wire
 from .._sending.drivers import is_in_transaction
 from .._steps.failures import Blame
+from .._warnings import warn_once
 from .._wire.error_attributes import public_attributes
 from .._wire.stored_error import stored_error
 from .batch_context import BatchHandlerContext
@@ -195,6 +196,11 @@ class Execution:
             self.error = NotCommittedError("commit the transaction of complete() before the task returns")
             self.settlement = Settlement("fail", {"output": stored_error(self.error)})
             return
+        if completion and completion.ignores(result, self.rules):
+            warn_once(
+                f"the return value of {self.context.task or self.context.queue} is ignored once its complete() has "
+                "committed; to store it, call complete(connection=..., output=...)"
+            )
         if completion and completion.is_simulated:
             result = completion.result
             output = completion.fields["output"]
