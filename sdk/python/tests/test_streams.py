@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 import threading
+from contextlib import suppress
 from datetime import date
 from pathlib import Path
 from types import SimpleNamespace
@@ -183,6 +184,33 @@ def test_a_burst_that_overfills_the_buffer_warns_of_the_limit_that_viewers_see(s
     asyncio.run(main())
     [warning] = caplog.messages
     assert cause in warning
+
+
+@pytest.mark.parametrize(
+    ("kind", "seconds", "tries"), [("progress", 0, 8), ("progress", 4, 2), ("progress", 5, 2), ("chunk", 5, 8)]
+)
+def test_slow_reports_delay_a_settlement_for_fewer_tries_unless_they_have_chunks(kind, seconds, tries, monkeypatch):
+    reports = []
+    monkeypatch.setattr("millpond._clock._CLOCK", (lambda: seconds * len(reports),))
+
+    async def post(path, body):
+        if path.endswith(":report") and "lost" in json.dumps(body):
+            reports.append(body)
+            raise MillpondError("connection_lost", "timed out", retryable=True)
+        return {}
+
+    async def persist(request):
+        while True:
+            with suppress(MillpondError):
+                return await request()
+
+    async def main():
+        reporter = Reporter(SimpleNamespace(spawn=asyncio.ensure_future, persist=persist, post=post), "q", {"id": "a"})
+        reporter.add(kind, {"data": "lost"})
+        await reporter.flush()
+
+    asyncio.run(main())
+    assert len(reports) == tries
 
 
 def test_an_emit_outside_steps_warns_once_if_a_step_is_in_flight(caplog):

@@ -6,6 +6,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Any
 
+from .._clock import now
 from .._errors import MillpondError
 from .._http.connection import is_transient, is_worker_outage
 from .._records import Wire
@@ -19,6 +20,9 @@ _CHUNK_INTERVAL = 0.05
 _LINES_MAX = 1000
 # How often the last report may fail while the server accepts a heartbeat.
 _LONE_FAILURES_MAX = 8
+# A slow try without chunks counts as several, because progress and logs are not worth a long wait for the result.
+_SLOW_TRY = 1.0
+_SLOW_TRY_WEIGHT = 4
 _CHARACTERS_MAX = 64 << 10
 
 
@@ -147,13 +151,16 @@ class Reporter:
 
     async def _send(self, body: Wire) -> MillpondError | None:
         """Returns a refusal, and raises an error that is worth another try."""
+        started = now()
         try:
             reply = await self._link.post(f"{self._path}:report", body)
         except MillpondError as error:
             # A full store refuses reports but accepts the settlement, which waits for this.
             is_patient = "chunks" in body or error.code == "unexpected_response"
             may_pass = is_worker_outage(error) if is_patient else is_transient(error)
-            if may_pass and not await self._delays_settlement():
+            is_slow = now() - started >= _SLOW_TRY
+            weight = _SLOW_TRY_WEIGHT if is_slow and "chunks" not in body else 1
+            if may_pass and not await self._delays_settlement(weight):
                 raise
             return error
         self._refused = False
@@ -166,7 +173,7 @@ class Reporter:
     def _warn_of_gap(self, reason: str) -> None:
         warn_once(f"dropped chunks of job {self._fence['id']}: {reason}")
 
-    async def _delays_settlement(self) -> bool:
+    async def _delays_settlement(self, weight: int) -> bool:
         """Returns whether a report keeps failing although the settlement, which waits for it, could be stored."""
         if not self._ending.is_set():
             return False
@@ -175,7 +182,7 @@ class Reporter:
         except MillpondError as error:
             if is_worker_outage(error):
                 return False
-        self._lone_failures += 1
+        self._lone_failures += weight
         return self._lone_failures >= _LONE_FAILURES_MAX
 
 
