@@ -88,3 +88,25 @@ def test_a_dedup_key_that_two_tasks_share_is_reported(local, logged, is_same_cli
     assert (mail.enqueue(), logged()) == (first, [])
     assert bill.enqueue() == bill.enqueue() == first
     assert ["'bill' and 'mail' share a dedup_key" in line for line in logged()] == [True]
+
+
+def test_a_singleton_key_that_two_tasks_share_is_reported(local, logged):
+    mail, bill = (local.task(name=name, singleton_key="k", throttle=YEAR)(lambda: None) for name in ("mail", "bill"))
+    assert mail.enqueue() == bill.enqueue()
+    assert ["'bill' and 'mail' share a singleton_key" in line for line in logged()] == [True]
+
+
+def test_a_singleton_key_without_an_effect_is_reported_for_one_request(proxy, logged):
+    with Millpond(url=proxy.url) as app:
+        app.job_queue("strict").ensure(policy="exclusive")
+        task = app.task(name="sync", singleton_key="k")(lambda: None)
+        for options in ({"queue": "strict"}, {"throttle": 60}, {"debounce_delay": 60}):
+            task.using(**options).enqueue()
+        # A plain job's key also serves to find or update it.
+        app.job_queue("default").send(singleton_key="k")
+        assert logged() == []
+        for each in (task, task, app.queue_task("bare", input=None, singleton_key="k")):
+            assert each.enqueue().created
+    shared, bare = logged()
+    assert "queue default" in shared and "queue bare" in bare and "dedup_key" in shared
+    assert sum(path.endswith("/jobQueues/default") for path in proxy.paths) == 1

@@ -30,6 +30,7 @@ R_co = TypeVar("R_co", covariant=True)
 
 # Half of the server's limit, which leaves 8 KiB for the trace context of each job.
 REQUEST_BYTES_MAX = 8 << 20
+_REFUSING_KEYS = {"duplicate_key": "dedup_key", "throttled": "singleton_key", "policy": "singleton_key"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +114,10 @@ class Sender:
                     continue
                 locate(error, start if len(prepared) > 1 else None)
                 raise
+        for job, sent in zip(prepared, fields, strict=True):
+            # A plain job's key also serves to find or update it.
+            if "singleton_key" in sent and (job._task or job.queue in self.client.queue_task_options):
+                yield from self.client.shared_keys.note_sent(self.client.connection, job.queue, sent)
         return [handle._with_types(job._types) for handle, job in zip(handles, prepared, strict=True)]
 
     def _send_flow(self, jobs: list[Wire]) -> Operation[None]:
@@ -150,8 +155,12 @@ class Sender:
             response = yield from self.post(path, lambda traced: {"jobs": traced}, jobs, carrier, queues)
         results = list(zip(prepared, response["results"], strict=True))
         for job, result in results:
-            if job._task and result.get("reason") == "duplicate_key" and (existing := result.get("existing_id")):
-                yield from self.client.shared_keys.note_refusal(self.client.connection, queue, job._task, existing)
+            option = _REFUSING_KEYS.get(result.get("reason"))
+            has_key = option == "dedup_key" or job.fields.get("singleton_key")
+            if job._task and option and has_key and (existing := result.get("existing_id")):
+                yield from self.client.shared_keys.note_refusal(
+                    self.client.connection, option, queue, job._task, existing
+                )
         return [self._handle(result, generated=job.fields.get("id") is None) for job, result in results]
 
     def call(self, function: str, queues: list[str], argument: Wire) -> Operation[str]:

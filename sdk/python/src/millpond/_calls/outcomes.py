@@ -50,7 +50,9 @@ def _values(steps: Steps, request: CallRequest, failed_count: int, children: lis
     for child in children:
         job = request.jobs[child["index"]]
         if child.get("existing") and job._task and job.fields.get("dedup_key"):
-            yield from client.shared_keys.note_refusal(client.connection, child["queue"], job._task, child["id"])
+            yield from client.shared_keys.note_refusal(
+                client.connection, "dedup_key", child["queue"], job._task, child["id"]
+            )
     return [_value(request, failed_count, child) for child in children]
 
 
