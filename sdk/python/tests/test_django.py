@@ -1,6 +1,7 @@
 """Each test runs a script in a small project, because Django's settings are global."""
 
 import os
+import re
 import subprocess
 import sys
 import textwrap
@@ -243,7 +244,17 @@ def test_on_postgres_a_rollback_enqueues_nothing(run, on_postgres):
 
 
 def test_another_store_can_wait_for_the_commit(run):
-    run(ROLLBACK, data_dir="data", enqueue_on_commit=True)
+    script = """
+    job = backend.prepare(echo, 1)
+    with transaction.atomic():
+        transaction.on_commit(lambda: backend.app.send_batch([job], final=job))
+        backend.app.enqueue_all([job])
+        flow = backend.app.flow()
+        flow.add("only", job)
+        flow.enqueue()
+    """
+    output = run(ROLLBACK + script, data_dir="data", enqueue_on_commit=True)
+    assert re.findall("(.*) was sent at once.*on_commit", output) == ["a list of jobs", "a flow"]
 
 
 def test_a_transaction_on_a_copy_of_the_servers_database_is_refused(run, on_postgres, postgres, database, request):
@@ -475,8 +486,15 @@ def test_a_queryset_streams_into_a_batch_and_debounce_keys_are_per_task(run, on_
                 each.using(queue_name="default", singleton_key="k", debounce_delay=1000).enqueue(value)
         waiting = backend.app.job_queue("default").find_jobs(states=["deferred"])
         assert [job.data["args"] for job in waiting] == [["c"], ["b"]]
+        with transaction.atomic():
+            backend.app.send_batch([backend.prepare(echo, 1)], final=backend.prepare(echo, 2), connection=connection)
+            print("without a connection", flush=True)
+            welcome_all(User.objects)
+            transaction.set_rollback(True)
+        assert len(list(backend.app.job_batches())) == 3
     """
-    run(script, on_postgres, tasks=guide.replace("django.tasks", API))
+    output = run(script, on_postgres, tasks=guide.replace("django.tasks", API))
+    assert re.search("without a connection\na batch was sent at once.*connection=", output)
 
 
 def follow_the_guide(spawn):

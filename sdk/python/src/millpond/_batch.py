@@ -179,6 +179,7 @@ def start_batch(
     client: Client, members: Members, final: PreparedJob[R], options: BatchOptions, connection: object, *, seal: bool
 ) -> Operation[JobBatch[R]]:
     check_prepared(final, "final")
+    client.note_send("a batch", connection)
     final_job = with_id(final) | {"queue": final.queue}
     can_resume = final.fields.get("id") is not None
     fields = to_wire(options, BatchOptions) | {"final_job": final_job}

@@ -100,6 +100,8 @@ class Client:
     """What the other tasks declare, by queue and name."""
     task_finder: Callable[[], dict[str, dict[str, Wire]]] = dict
     """Returns the same for the tasks that a handler runs, such as Django's."""
+    on_immediate_send: Callable[[str], None] | None = None
+    """Called with a name for the jobs that are sent without a connection, so that Django can warn inside `atomic()`."""
     shared_keys: SharedKeys = field(default_factory=SharedKeys)
     own_coder: Coder = PLAIN
     limits: dict[str, Wire] = field(default_factory=dict)
@@ -122,6 +124,11 @@ class Client:
     @property
     def is_inline(self) -> bool:
         return self.inline is not None and not Client.test_server
+
+    def note_send(self, subject: str, connection: object) -> None:
+        """Tests and inline mode send at once even with a connection."""
+        if self.on_immediate_send and connection is None and not self.inline and not Client.test_server:
+            self.on_immediate_send(subject)
 
     def run_inline(self, jobs: Iterable[tuple[str, str]]) -> Operation[None]:
         """In inline mode, runs the jobs with these queues and IDs. A test server leaves them for its `drain`."""

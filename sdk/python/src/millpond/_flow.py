@@ -54,6 +54,7 @@ class Flow:
         if not self._jobs:
             return
         self._sent = True
+        self._client.note_send("a flow", connection)
         try:
             yield from Sender(self._client, connection).send_flow(list(self._jobs.values()))
         except MillpondError as error:

@@ -35,6 +35,7 @@ from .._queue_setup import QUEUE_DEFAULTS
 from .._records import Job, Wire
 from .._send import PreparedJob, Sender
 from .._steps.store import InlineSteps
+from .._warnings import warn_once
 from .._wire.names import check_id, new_id
 from .._wire.stored_error import stored_error
 from ._api import (
@@ -204,6 +205,17 @@ class MillpondBackend(BaseTaskBackend):
         default = connections[DEFAULT_DB_ALIAS]
         return default if default.vendor == "postgresql" and not self._names_a_store() else None
 
+    def _warn_inside_atomic(self, subject: str) -> None:
+        """Unlike a task, these jobs do not wait for the commit, because callers can use their handles before it."""
+        shared = self._shared_connection()
+        if shared is not None and shared.in_atomic_block:
+            remedy = f'pass connection=connections["{shared.alias}"]'
+        elif self.options.get("enqueue_on_commit") and connections[DEFAULT_DB_ALIAS].in_atomic_block:
+            remedy = "send it from transaction.on_commit"
+        else:
+            return
+        warn_once(f"{subject} was sent at once inside atomic(), so it can run before or without the commit; {remedy}")
+
     def _database_keywords(self) -> dict[str, object]:
         connection = self._shared_connection()
         if connection is None or connection.vendor != "postgresql":
@@ -228,6 +240,7 @@ class MillpondBackend(BaseTaskBackend):
             app.handler(queue)(self._run)
             app._registry.rule_finders[queue] = lambda path: rules_of(find_task(path), self.options)
         app._client.task_finder = self._declared_tasks
+        app._client.on_immediate_send = self._warn_inside_atomic
         app._client.hooks = _hooks.setdefault(self.alias, app._client.hooks)
         # Django's API promises no retries, so tasks that were written for it need not be safe to repeat.
         app._client.queue_defaults["retry_limit"] = 0
