@@ -20,7 +20,11 @@ import type { Session } from '../worker/session.js'
 
 type FlowResult = T.SentFlow | T.PendingFlow
 
-export async function sendFlow(session: Session, jobs: readonly T.FlowJob[], options: InTransaction) {
+export async function sendFlow(
+  session: Session,
+  jobs: readonly T.FlowJob[],
+  options: InTransaction
+): Promise<FlowResult> {
   if (!Array.isArray(jobs)) throw invalidField('jobs', jobs, 'an array')
   refuseUnknown(options, ['db'])
   const parts = jobs.map((job: T.FlowJob) => {
