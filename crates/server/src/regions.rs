@@ -3,17 +3,19 @@
 //! | Module | Contents |
 //! | --- | --- |
 //! | `routing` | finds a request's region, and forwards or defers it |
+//! | `fallback` | passes a send that this region cannot store to a neighbour |
 //! | `link` | the connection to another region, and its health |
 //! | `recording` | the copy of a body that lets a failed send be deferred |
 //! | `deferred` | a send as it is stored in a holding queue |
 //! | `relocator` | empties the holding queues |
 //!
 //! Invariants:
-//! - a request crosses at most one border, and only the region that it names serves it;
+//! - a request is forwarded to no region but the one that it names, unless that region passes it on to be deferred;
 //! - a send gets its ID before the first attempt, so its region stores it once however often it arrives;
 //! - a held send is deleted only after its region has acknowledged it, or when it expires.
 
 pub(crate) mod deferred;
+mod fallback;
 mod link;
 mod recording;
 mod relocator;
@@ -23,6 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::{HeaderMap, HeaderValue};
 use millpond_api::ErrorCode;
 use millpond_api::access::Scope;
 use millpond_api::name::EnvironmentName;
@@ -39,7 +42,7 @@ use crate::http::extract::Environment;
 use crate::http::tls::Trust;
 use crate::operation::Permission;
 use crate::shutdown::ShutdownWatch;
-use link::Link;
+use link::{DEFERS_FOR, Link};
 use recording::Recorder;
 
 /// How long a list of regions waits for the counts, so that it is available while the store is not.
@@ -86,6 +89,14 @@ impl Regions {
 
     pub(crate) fn contains(&self, name: &str) -> bool {
         name == self.own || self.links.contains_key(name)
+    }
+
+    /// Adds the regions whose sends this server would hold to the headers of a health check's response.
+    pub(crate) fn advertise(&self, headers: &mut HeaderMap) {
+        let held = self.links.values().filter(|link| link.would_defer());
+        for name in held.flat_map(|link| HeaderValue::from_str(&link.peer.name)) {
+            headers.append(DEFERS_FOR, name);
+        }
     }
 
     /// Guards the holding queues. They mix all tenants' messages, and what is sent to them is relocated with the

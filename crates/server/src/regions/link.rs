@@ -22,6 +22,8 @@ use crate::peers::forwarder::{Failure, Forwarder};
 
 /// The region that a forwarded request is meant for.
 pub(super) const FORWARDED_TO_REGION: HeaderName = HeaderName::from_static("millpond-forwarded-to-region");
+/// In the response to a health check, each region whose sends the server would hold.
+pub(super) const DEFERS_FOR: HeaderName = HeaderName::from_static("millpond-defers-for");
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const CHECK_MAX: Duration = Duration::from_secs(3);
@@ -29,6 +31,7 @@ const REPLY_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Link {
     pub(super) peer: PeerRegion,
+    own_region: String,
     /// The `Authorization` header of this server's own requests.
     credential: Option<HeaderValue>,
     forwarder: Forwarder,
@@ -54,6 +57,8 @@ struct State {
     has_refused_key: bool,
     /// Whether the last health check reached a server of another region.
     is_misdirected: bool,
+    /// Whether the last health check found that it would hold this region's sends.
+    is_fallback: bool,
     /// Why the last round of relocations left sends behind.
     relocation_error: Option<String>,
 }
@@ -61,8 +66,12 @@ struct State {
 impl State {
     /// A URL that has only ever led to another region is a mistake rather than an outage. Sends that were deferred for it
     /// would wait until they expire.
+    fn has_wrong_url(&self) -> bool {
+        self.is_misdirected && !self.was_reached
+    }
+
     fn has_outage(&self) -> bool {
-        matches!(self.health, Health::Down(_)) && (self.was_reached || !self.is_misdirected)
+        matches!(self.health, Health::Down(_)) && !self.has_wrong_url()
     }
 }
 
@@ -84,6 +93,7 @@ impl Link {
         let credential = settings.key.as_ref().and_then(|key| format!("Bearer {}", key.0).try_into().ok());
         Self {
             peer,
+            own_region: settings.name.clone(),
             credential,
             forwarder: Forwarder::new(Transport::Network(trust)),
             state: watch::Sender::default(),
@@ -104,22 +114,31 @@ impl Link {
     /// Makes a request with this server's key, and returns the JSON of a successful response.
     pub(super) async fn call(
         &self,
-        (method, path): (Method, &str),
+        request: (Method, &str),
         headers: HeaderMap,
         body: Body,
     ) -> Result<Value, Unsuccessful> {
+        self.exchange(request, headers, body).await.map(Response::into_body)
+    }
+
+    async fn exchange(
+        &self,
+        (method, path): (Method, &str),
+        headers: HeaderMap,
+        body: Body,
+    ) -> Result<Response<Value>, Unsuccessful> {
         let request = Request::builder().method(method).uri(format!("/r/{}{path}", self.peer.name));
         let mut request = request.body(body).map_err(|error| error.to_string())?;
         *request.headers_mut() = headers;
         request.headers_mut().extend(self.credential.clone().map(|key| (AUTHORIZATION, key)));
         let response = self.forward(request, std::future::pending()).await;
         let response = response.map_err(|(Failure::Unsent(_, cause) | Failure::Unanswered(cause))| cause)?;
-        let status = response.status();
-        let bytes =
-            to_bytes(response.into_body(), REPLY_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        let (head, body) = response.into_parts();
+        let status = head.status;
+        let bytes = to_bytes(body, REPLY_BYTES_MAX).await.map_err(|error| error.to_string())?;
         let reply: Value = serde_json::from_slice(&bytes).unwrap_or_default();
         if status == StatusCode::OK && reply.is_object() {
-            return Ok(reply);
+            return Ok(Response::from_parts(head, reply));
         }
         let text = |field: &str| reply[field].as_str().map(str::to_owned);
         let detail = text("detail").unwrap_or_else(|| format!("unexpected response with status {status}"));
@@ -152,11 +171,12 @@ impl Link {
 
     /// Also checks the key, so that a wrong one is reported before an outage needs it.
     async fn check(&self) -> Health {
-        let get = |path| self.call((Method::GET, path), HeaderMap::new(), Body::empty());
+        let get = |path| self.exchange((Method::GET, path), HeaderMap::new(), Body::empty());
         let ready = get("/readyz").await;
         self.state.send_if_modified(|state| {
             state.is_misdirected =
                 ready.as_ref().is_err_and(|failure| failure.code.as_deref() == Some("region_loop"));
+            state.is_fallback = ready.as_ref().is_ok_and(|response| self.is_advertised(response.headers()));
             false
         });
         if let Err(failure) = ready {
@@ -166,7 +186,7 @@ impl Link {
             return Health::Up;
         }
         let may_send = |scope: &Value| scope == Scope::Publish.name() || scope == Scope::Admin.name();
-        let cause = match get("/v1/credential").await {
+        let cause = match get("/v1/credential").await.map(Response::into_body) {
             Ok(own)
                 if own["parent"] == "*" && own["scopes"].as_array().into_iter().flatten().any(may_send) =>
             {
@@ -181,8 +201,25 @@ impl Link {
         Health::RefusesKey(format!("it does not accept MILLPOND_REGION_KEY: {cause}"))
     }
 
+    /// A proxy may have joined the header's lines.
+    fn is_advertised(&self, headers: &HeaderMap) -> bool {
+        let lines = headers.get_all(DEFERS_FOR).iter().flat_map(HeaderValue::to_str);
+        lines.flat_map(|line| line.split(',')).any(|name| name.trim() == self.own_region)
+    }
+
     pub(super) fn has_outage(&self) -> bool {
         self.state.borrow().has_outage()
+    }
+
+    /// Returns whether the other region is up, and would hold this region's sends.
+    pub(super) fn is_fallback(&self) -> bool {
+        let state = self.state.borrow();
+        state.is_fallback && !matches!(state.health, Health::Down(_))
+    }
+
+    /// Returns whether this server would hold the other region's sends in an outage.
+    pub(super) fn would_defer(&self) -> bool {
+        self.defers() && !self.state.borrow().has_wrong_url()
     }
 
     /// A server without keys cannot check the callers of a region that requires them.

@@ -25,7 +25,7 @@ use crate::operation::{Permission, Protocol};
 use crate::peers::forwarder::Failure;
 use crate::peers::{self, DRAIN_FORWARDS_MAX, Served};
 use crate::routes::envelope::{self, ERROR_CODE};
-use crate::routes::router::ROUTER;
+use crate::routes::router::{ROUTER, Routed};
 
 /// How long a request that cannot be deferred waits for a region that is down. One that has only lost its database
 /// responds sooner.
@@ -33,7 +33,7 @@ const DOWN_MAX: Duration = Duration::from_secs(15);
 /// How long a region that passes its health checks may take to store a send, before the send is deferred.
 const STORE_MAX: Duration = Duration::from_secs(5);
 /// The errors with which a region reports its own outage.
-const OUTAGES: [ErrorCode; 6] = [
+pub(crate) const OUTAGES: [ErrorCode; 6] = [
     ErrorCode::DurabilityLost,
     ErrorCode::OutcomeUnknown,
     ErrorCode::ShuttingDown,
@@ -46,7 +46,7 @@ const OUTAGES: [ErrorCode; 6] = [
 pub(crate) fn applies(app: &App, request: &Request) -> bool {
     // Without regions, a server would store another region's send as its own.
     let is_regional = if app.regions.is_some() {
-        request.uri().path().contains("/r/")
+        request.uri().path().contains("/r/") || VercelPath::of(request.uri().path()).is_some()
     } else {
         request.headers().contains_key(SEND_ID)
     };
@@ -73,26 +73,43 @@ async fn try_route(app: &App, request: Request) -> Result<Served, ApiError> {
         return Err(ApiError::new(ErrorCode::HostNotAllowed, detail));
     }
     let Some((name, rest)) = regions.split(app, parts.uri.path())? else {
-        return Ok(Served::Here(Request::from_parts(parts, body)));
+        return regions.serve_own(app, parts, body).await;
     };
-    if !is_meant(name) {
+    let (link, routed) = (regions.links.get(name), ROUTER.route(&parts.method, rest));
+    let is_vercel = routed.protocol == Protocol::Vercel;
+    let is_deferrable = is_vercel_send(&routed) && link.is_some_and(|link| link.defers());
+    let needed = routed.operation.ok().map(|own| own.permission);
+    let is_passed_on = is_deferrable && parts.headers.contains_key(SEND_ID);
+    if !is_meant(name) && !is_passed_on {
         return Err(misdirected(app, meant_for.as_ref()));
     }
-    let (link, routed) = (regions.links.get(name), ROUTER.route(&parts.method, rest));
-    let (is_vercel, needed) =
-        (routed.protocol == Protocol::Vercel, routed.operation.ok().map(|own| own.permission));
     // A Vercel path keeps its region, which `--vercel-region` may map to an environment.
     let path = if is_vercel || link.is_some() { format!("/r/{name}{rest}") } else { rest.to_owned() };
     parts.uri = with_path(&parts.uri, path)?;
-    let Some(link) = link else { return Ok(Served::Here(Request::from_parts(parts, body))) };
+    let Some(link) = link else { return regions.serve_own(app, parts, body).await };
     envelope::check_sender(app, &parts, needed == Some(Permission::Public))?;
-    if is_vercel && needed == Some(Permission::Sends) && link.defers() {
+    if is_deferrable {
         return regions.send_or_defer(app, link, parts, body).await;
     }
     forward(app, link, &parts, body, link.down_for(DOWN_MAX)).await.map(Served::Elsewhere)
 }
 
+fn is_vercel_send(routed: &Routed<'_>) -> bool {
+    routed.protocol == Protocol::Vercel
+        && routed.operation.as_ref().is_ok_and(|operation| operation.permission == Permission::Sends)
+}
+
 impl Regions {
+    async fn serve_own(&self, app: &App, parts: Parts, body: Body) -> Result<Served, ApiError> {
+        if !self.has_fallback(app, &parts) || !is_vercel_send(&ROUTER.route(&parts.method, parts.uri.path()))
+        {
+            return Ok(Served::Here(Request::from_parts(parts, body)));
+        }
+        // The neighbour does not see the host and the origin.
+        envelope::check_sender(app, &parts, false)?;
+        self.store_or_pass_on(app, parts, body).await.map(Served::Elsewhere)
+    }
+
     /// Returns the region that a path names, and the path without its leading regions. The last region counts, because a
     /// load balancer puts its own before the client's.
     fn split<'p>(&self, app: &App, mut path: &'p str) -> Result<Option<(&'p str, &'p str)>, ApiError> {
@@ -123,7 +140,7 @@ impl Regions {
         mut parts: Parts,
         mut body: Body,
     ) -> Result<Served, ApiError> {
-        // It has an ID already if another server of this region has made the first attempt.
+        // It has an ID already if another server has made the first attempt.
         if !parts.headers.contains_key(SEND_ID) {
             parts.headers.insert(SEND_ID, deferred::new_id(app.engine.now())?);
         }
@@ -144,14 +161,8 @@ impl Regions {
 
 /// Waits until deferring a send is better than waiting for its region.
 async fn too_slow(link: &Link, recording: &Recording) {
-    let stalled = async {
-        while !recording.is_end_stream() {
-            sleep(Duration::from_secs(1)).await;
-        }
-        sleep(STORE_MAX).await;
-    };
     tokio::select! {
-        () = stalled => {}
+        () = stalled(recording) => {}
         () = link.down_for(Duration::ZERO) => {}
     }
     if !recording.can_rewind() {
@@ -159,7 +170,15 @@ async fn too_slow(link: &Link, recording: &Recording) {
     }
 }
 
-async fn forward(
+/// Waits until a send has been read to its end, and has had its time to be stored.
+pub(super) async fn stalled(recording: &Recording) {
+    while !recording.is_end_stream() {
+        sleep(Duration::from_secs(1)).await;
+    }
+    sleep(STORE_MAX).await;
+}
+
+pub(super) async fn forward(
     app: &App,
     link: &Link,
     parts: &Parts,
@@ -215,12 +234,12 @@ fn has_code(response: &Response, code: ErrorCode) -> bool {
 }
 
 /// An error without a code comes from a proxy.
-fn reports_outage(response: &Response) -> bool {
+pub(super) fn reports_outage(response: &Response) -> bool {
     OUTAGES.into_iter().any(|code| has_code(response, code))
         || response.status().is_server_error() && !response.headers().contains_key(ERROR_CODE)
 }
 
-fn with_path(uri: &Uri, mut path: String) -> Result<Uri, ApiError> {
+pub(super) fn with_path(uri: &Uri, mut path: String) -> Result<Uri, ApiError> {
     path.extend(uri.query().into_iter().flat_map(|query| ["?", query]));
     let changed = axum::http::uri::Builder::from(uri.clone()).path_and_query(path).build();
     changed.map_err(|error| ApiError::new(ErrorCode::NotFound, format!("the path is invalid: {error}")))

@@ -47,8 +47,13 @@ pub(crate) async fn serve(State(app): State<Arc<App>>, mut request: Request) -> 
             Served::Elsewhere(response) => return response,
         }
     }
+    serve_in_region(&app, request).await
+}
+
+/// Serves a request here, or through the server that owns its environment.
+pub(crate) async fn serve_in_region(app: &App, mut request: Request) -> Response {
     if let Some(peers) = app.peers.as_ref().filter(|peers| !peers.servers.is_alone()) {
-        match Box::pin(peers.route(&app, request)).await {
+        match Box::pin(peers.route(app, request)).await {
             Served::Here(returned) => request = returned,
             Served::Elsewhere(response) => return response,
         }
@@ -60,7 +65,7 @@ pub(crate) async fn serve(State(app): State<Arc<App>>, mut request: Request) -> 
     let span = observed.span.clone();
     let id = observed.id.clone();
     let dispatched = async {
-        let result = dispatch(&app, routed, &parts, body, id.to_str().unwrap_or_default()).await;
+        let result = dispatch(app, routed, &parts, body, id.to_str().unwrap_or_default()).await;
         (result, take_share())
     };
     let mut work = pin!(PHASES.scope(Phases::default(), SHARE.scope(Cell::default(), dispatched)));

@@ -1,4 +1,4 @@
-//! A store whose commits a test can block.
+//! A store whose commits a test can block or fail.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Condvar, Mutex};
@@ -6,7 +6,9 @@ use std::sync::{Arc, Condvar, Mutex};
 use millpond_rules::ChangeSet;
 use millpond_rules::id::CommitSequence;
 use millpond_rules::record::Record;
-use millpond_store::{Opened, Resolution, Store, StoreError, StoreFactory, StoreReader, StoreStats};
+use millpond_store::{
+    Opened, Resolution, Store, StoreError, StoreErrorKind, StoreFactory, StoreReader, StoreStats,
+};
 use millpond_test_stores::TestStore;
 use millpond_test_wait::eventually_async;
 
@@ -28,6 +30,27 @@ struct State {
     held: bool,
     /// Whether a commit is blocked.
     begun: bool,
+    outage: Option<Outage>,
+}
+
+/// An outage that starts during a commit, whose outcome is then unknown.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Outage {
+    /// It starts after this many other commits.
+    After {
+        commits: u32,
+        is_stored: bool,
+    },
+    Started,
+}
+
+impl Gate {
+    fn check(&self) -> Result<(), StoreError> {
+        match self.state.lock().expect("no panic").outage {
+            Some(Outage::Started) => Err(StoreError::new(StoreErrorKind::Unavailable, "an outage")),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// A guard that unblocks commits when it is dropped.
@@ -44,7 +67,7 @@ impl GatedDisk {
     /// Blocks this environment's commits.
     pub(crate) fn hold(&self, environment: &str) -> Held {
         let gate = self.gate(environment);
-        *gate.state.lock().expect("no panic") = State { held: true, begun: false };
+        *gate.state.lock().expect("no panic") = State { held: true, ..State::default() };
         Held(gate)
     }
 
@@ -52,6 +75,13 @@ impl GatedDisk {
     pub(crate) async fn begun(&self, environment: &str) {
         let gate = self.gate(environment);
         eventually_async("a commit starts", async || gate.state.lock().expect("no panic").begun).await;
+    }
+
+    /// Plans or ends an outage of this environment. Returns whether one had started.
+    pub(crate) fn set_outage(&self, environment: &str, outage: Option<Outage>) -> bool {
+        let gate = self.gate(environment);
+        let before = std::mem::replace(&mut gate.state.lock().expect("no panic").outage, outage);
+        matches!(before, Some(Outage::Started))
     }
 
     fn gate(&self, environment: &str) -> Arc<Gate> {
@@ -69,11 +99,24 @@ impl Store for GatedStore {
     fn commit(&mut self, changes: &ChangeSet) -> Result<(), StoreError> {
         let mut state = self.gate.state.lock().expect("no panic");
         state.begun = true;
-        drop(self.gate.changed.wait_while(state, |state| state.held).expect("no panic"));
+        let mut state = self.gate.changed.wait_while(state, |state| state.held).expect("no panic");
+        match &mut state.outage {
+            Some(Outage::After { commits: 0, is_stored }) => {
+                if *is_stored {
+                    self.store.commit(changes)?;
+                }
+                state.outage = Some(Outage::Started);
+                return Err(StoreError::new(StoreErrorKind::Unknown, "an outage"));
+            }
+            Some(Outage::After { commits, .. }) => *commits -= 1,
+            _ => {}
+        }
+        drop(state);
         self.store.commit(changes)
     }
 
     fn resolve(&mut self, commit: CommitSequence) -> Result<Resolution, StoreError> {
+        self.gate.check()?;
         self.store.resolve(commit)
     }
 
@@ -100,6 +143,7 @@ impl Store for GatedStore {
 
 impl StoreFactory for GatedDisk {
     fn open(&self, environment: &str) -> Result<(Box<dyn Store>, Opened), StoreError> {
+        self.gate(environment).check()?;
         let (store, opened) = self.store.open(environment)?;
         Ok((Box::new(GatedStore { store, gate: self.gate(environment) }), opened))
     }
@@ -110,6 +154,14 @@ impl StoreFactory for GatedDisk {
 
     fn has_environment(&self, environment: &str) -> Result<bool, StoreError> {
         self.store.has_environment(environment)
+    }
+
+    fn access_keys(&self) -> Result<Vec<millpond_store::AccessKey>, StoreError> {
+        self.store.access_keys()
+    }
+
+    fn put_access_key(&self, key: &millpond_store::AccessKey) -> Result<(), StoreError> {
+        self.store.put_access_key(key)
     }
 
     fn set_next_due(&self, environment: &str, next_due: Option<i64>) -> Result<(), StoreError> {

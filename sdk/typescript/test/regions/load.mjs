@@ -9,7 +9,7 @@ const IN_FLIGHT_MAX = 60
 const RETRY_MS = 250
 
 export class Load {
-  /** Every message, as `{ name, region, kind, outcome }`. Only an acknowledged one has an outcome. */
+  /** Every message, as `{ name, region, kind, outcome, error }`. Only an acknowledged one has an outcome. */
   messages = []
   #kinds
   #inFlight = new Set()
@@ -58,8 +58,12 @@ export class Load {
     for (let acknowledged = 0; !this.#signal.aborted; await sleep(RETRY_MS)) {
       const results = await kind.send(region, parts).catch((error) => [{ error }])
       for (const [index, { error, messageId }] of results.entries()) {
-        if (error) this.#lastError = error
-        else messages[index].outcome ??= messageId === null ? 'deferred' : 'stored'
+        if (error) {
+          this.#lastError = error
+          messages[index].error = error
+        } else {
+          messages[index].outcome ??= messageId === null ? 'deferred' : 'stored'
+        }
       }
       if (!results.some(({ error }) => error)) acknowledged++
       if (!kind.hasKeys || acknowledged === 2) return

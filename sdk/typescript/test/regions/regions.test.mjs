@@ -55,9 +55,15 @@ async function holdsNothing(region) {
 
 async function outage(load, region, action, part) {
   await load.until(region, 'stored')
+  const first = load.messages.length
   await example.type(`${action} ${region.id} ${part}`)
   await Promise.all([load.until(region, 'deferred', DEFERRED_PER_KIND), load.until(region.neighbour, 'stored')])
   await example.type(`start ${region.id} ${part}`)
+  if (part === 'server') return
+  // A server that has only lost its database passes its sends on, so none fails.
+  const sent = load.messages.slice(first).filter((message) => message.region === region)
+  await eventually('the sends of the outage end', () => sent.every(({ outcome, error }) => outcome || error))
+  assert.ifError(sent.find(({ error }) => error)?.error)
 }
 
 /** Kills the neighbour after the region has stored relocated messages, and before the neighbour has deleted them. */

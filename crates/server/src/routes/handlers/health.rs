@@ -17,11 +17,14 @@ pub(crate) async fn get(app: &App, _: &Target<'_>, _: &Parts, _: Body) -> Result
 }
 
 pub(crate) async fn ready(app: &App, _: &Target<'_>, _: &Parts, _: Body) -> Result<Response, ApiError> {
-    let ready = readiness(&app.shutdown, app.servers())?;
+    let mut ready = readiness(&app.shutdown, app.servers())?;
     // Servers that share a database are judged by their standing.
     if app.servers().is_none() && app.engine.has_unavailable_store() {
         let detail = "the server cannot write to the store of an environment";
         return Err(ApiError::retryable(ErrorCode::StorageUnavailable, detail.to_owned()));
+    }
+    if let Some(regions) = &app.regions {
+        regions.advertise(ready.headers_mut());
     }
     Ok(ready)
 }

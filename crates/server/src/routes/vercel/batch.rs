@@ -24,7 +24,9 @@ use super::{Call, Refusal};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::regions::deferred::SEND_ID;
+use crate::regions::routing::OUTAGES;
 use crate::routes::convert::message::{content_of, new_message};
+use crate::routes::envelope::ERROR_CODE;
 use crate::routes::incoming::{self, Draft};
 
 /// The size limit for a commit of several messages, which bounds how long other requests wait for it.
@@ -51,14 +53,16 @@ pub(crate) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Respo
     };
     let body = app.bodies.read(body, VERCEL_BATCH_BYTES_MAX).await?;
     let parts = multipart::parse(&body, &boundary)?;
-    let results = if call.headers.contains_key(SEND_ID) {
-        send_separately(app, call, &body, &parts).await?
-    } else {
-        send_in_commits(app, call, &body, &parts).await?
-    };
-    let mut response = Response::new(Body::from(render_results(&results)));
+    if call.headers.contains_key(SEND_ID) {
+        return send_separately(app, call, &body, &parts).await;
+    }
+    Ok(respond(&send_in_commits(app, call, &body, &parts).await?))
+}
+
+fn respond(results: &[BatchResult]) -> Response {
+    let mut response = Response::new(Body::from(render_results(results)));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
-    Ok(response)
+    response
 }
 
 /// Sends the parts of a batch that may be deferred. Each has an ID of its own, because it is relocated alone.
@@ -67,7 +71,7 @@ async fn send_separately(
     call: &Call<'_>,
     body: &Bytes,
     parts: &[Part<'_>],
-) -> Result<Vec<BatchResult>, Refusal> {
+) -> Result<Response, Refusal> {
     // A chunked part takes several commits, as does the first if it creates the topic. Later parts must not overtake them.
     let is_quick = |&(at, part): &(usize, &Part<'_>)| at > 0 && part.payload.len() <= CHUNK_BYTES;
     let numbered: Vec<_> = parts.iter().enumerate().collect();
@@ -81,7 +85,17 @@ async fn send_separately(
     if let Some(at) = results.iter().position(Result::is_err).filter(|_| !results.iter().any(is_stored)) {
         results.swap_remove(at)?;
     }
-    Ok(results.into_iter().map(|result| result.unwrap_or_else(|error| failed(&error.into()))).collect())
+    let outage = results
+        .iter()
+        .filter_map(|result| result.as_ref().err())
+        .map(ApiError::code)
+        .find(|code| OUTAGES.contains(code));
+    let results: Vec<_> =
+        results.into_iter().map(|result| result.unwrap_or_else(|error| failed(&error.into()))).collect();
+    let mut response = respond(&results);
+    // The server that gave the batch its ID then defers all of it. The parts that were stored are not stored again.
+    response.headers_mut().extend(outage.map(|code| (ERROR_CODE, HeaderValue::from_static(code.as_str()))));
+    Ok(response)
 }
 
 /// An invalid part is a result, and a failure to store a valid one is an error.

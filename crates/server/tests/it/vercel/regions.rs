@@ -8,19 +8,23 @@ use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse as _;
+use futures_util::future::join_all;
 use futures_util::stream;
 use millpond_api::name::EnvironmentName;
 use millpond_api::time;
 use millpond_runtime::{Engine, EngineSettings};
 use millpond_server::config::{HOLDING_ENVIRONMENT, RawRegions, Secret};
 use millpond_server::{AccessControl, CONNECTIONS, Trust, bind, serve_connection};
+use millpond_store::StoreFactory;
 use millpond_test_stores::new_store;
 use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
+use tokio::net::TcpListener;
 use tower::ServiceExt as _;
 
 use super::{GROUP, Message, PARTS, batches, error, messages, sent};
 use crate::access::ADMIN;
+use crate::gate::{GatedDisk, Outage};
 use crate::harness::{HOME, ManualClock, Reply, Server, refused};
 
 const TOPIC: &str = "/r/fra1/api/v3/topic/orders";
@@ -43,6 +47,7 @@ struct Pair {
     fra1: Server,
     proxy: Arc<Mutex<Proxy>>,
     clock: Arc<ManualClock>,
+    home_disk: GatedDisk,
 }
 
 #[derive(Default)]
@@ -53,6 +58,8 @@ struct Options {
     home_messages: Option<u64>,
     is_home_open: bool,
     never_defers: bool,
+    /// Whether `fra1` has `iad1` as a peer.
+    knows_neighbour: bool,
 }
 
 async fn region(
@@ -60,14 +67,16 @@ async fn region(
     admin: Option<&str>,
     messages: Option<u64>,
     clock: Arc<ManualClock>,
+    store: Arc<dyn StoreFactory>,
 ) -> Server {
     let (regions, mut settings) = (raw.resolve().expect("valid"), EngineSettings::default());
+    settings.unavailable_wait = Duration::ZERO;
     settings.environment.core.dedup_keys = 1;
     settings.environment.core.messages = messages.unwrap_or(u64::MAX);
     let engine = Engine::start_with_overrides(
         settings,
         millpond_runtime::Overrides { environments: [regions.holding_environment()].into(), paused: false },
-        Arc::new(new_store()),
+        store,
         clock,
     );
     engine.create_environment(HOLDING_ENVIRONMENT).await.expect("it is created");
@@ -93,6 +102,15 @@ fn proxy(state: Arc<Mutex<Proxy>>, home: Router, backup: Router) -> Router {
             Proxy::Up | Proxy::LosesResponse => home.oneshot(request).await.into_response(),
         }
     })
+}
+
+fn serve(listener: TcpListener, router: Router, server: &Server) {
+    let shutdown = server.shutdown.watch();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(serve_connection(stream, router.clone(), shutdown.clone()));
+        }
+    });
 }
 
 /// Makes a request such as `GET /v1/queues`. A null body is not sent.
@@ -125,20 +143,22 @@ impl Pair {
             key_file: None,
         };
         let (clock, state) = (Arc::new(ManualClock::default()), Arc::new(Mutex::new(options.proxy)));
-        let home = RawRegions { name: "fra1".to_owned(), ..RawRegions::default() };
+        let back = bind(([127, 0, 0, 1], 0).into()).await.expect("a free port");
+        let peer = format!("iad1=http://{}", back.local_addr().expect("an address"));
+        let peers = options.knows_neighbour.then_some(peer).into_iter().collect();
+        let home = RawRegions { name: "fra1".to_owned(), peers, ..RawRegions::default() };
+        let (home_key, home_disk) = ((!options.is_home_open).then_some(ADMIN), GatedDisk::default());
         let fra1 =
-            region(home, (!options.is_home_open).then_some(ADMIN), options.home_messages, clock.clone())
-                .await;
+            region(home, home_key, options.home_messages, clock.clone(), Arc::new(home_disk.clone())).await;
         // The quotas of its own tenants do not limit what it holds.
-        let iad1 = region(neighbour, Some(ADMIN), Some(1), clock.clone()).await;
-        let (router, shutdown) =
-            (proxy(state.clone(), fra1.router.clone(), iad1.router.clone()), fra1.shutdown.watch());
-        tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(serve_connection(stream, router.clone(), shutdown.clone()));
-            }
-        });
-        let pair = Self { iad1, fra1, proxy: state, clock };
+        let iad1 = region(neighbour, Some(ADMIN), Some(1), clock.clone(), Arc::new(new_store())).await;
+        serve(listener, proxy(state.clone(), fra1.router.clone(), iad1.router.clone()), &fra1);
+        serve(back, iad1.router.clone(), &iad1);
+        if options.knows_neighbour {
+            let is_up = async || admin(&fra1, "GET /v1/regions").await.ok()["regions"][1]["state"] == "up";
+            eventually_async("fra1 has checked its neighbour", is_up).await;
+        }
+        let pair = Self { iad1, fra1, proxy: state, clock, home_disk };
         pair.until("state", if matches!(options.proxy, Proxy::Down | Proxy::Backup) { "down" } else { "up" })
             .await;
         pair
@@ -181,6 +201,12 @@ impl Pair {
         self.iad1.call(Method::POST, path, &[&[("authorization", &*bearer)], headers].concat(), body).await
     }
 
+    /// Sends to `fra1` itself.
+    async fn post_home(&self, key: &str, path: &str, body: Vec<u8>) -> Reply {
+        let headers = [("authorization", &*format!("Bearer {key}")), batches::CONTENT_TYPE];
+        self.fra1.call(Method::POST, path, &headers, body).await
+    }
+
     async fn defer(&self, key: &str, headers: &[(&str, &str)], body: impl Into<Body>) {
         let reply = self.post(key, TOPIC, headers, body).await;
         assert_eq!((reply.status.as_u16(), reply.json()), (202, json!({ "deferred": true })));
@@ -201,17 +227,18 @@ impl Pair {
 
     /// Creates a key in `fra1`, and returns its ID and secret.
     async fn key(&self, parent: &str, scope: &str, is_copied: bool) -> [String; 2] {
-        let key = call(&self.fra1, ADMIN, "POST /v1/keys", json!({ "scopes": [scope], "parent": parent }))
-            .await
-            .ok();
-        let [id, secret] =
-            ["key_id", "secret"].map(|field| key[field].as_str().expect("a string").to_owned());
-        if is_copied {
-            let copy = admin(&self.fra1, &format!("GET /v1/keys/{id}:export")).await.ok();
-            call(&self.iad1, ADMIN, "POST /v1/keys:import", copy).await.ok();
-        }
-        [id, secret]
+        key(&self.fra1, is_copied.then_some(&self.iad1), parent, scope).await
     }
+}
+
+async fn key(origin: &Server, copied_to: Option<&Server>, parent: &str, scope: &str) -> [String; 2] {
+    let key = call(origin, ADMIN, "POST /v1/keys", json!({ "scopes": [scope], "parent": parent })).await.ok();
+    let [id, secret] = ["key_id", "secret"].map(|field| key[field].as_str().expect("a string").to_owned());
+    if let Some(other) = copied_to {
+        let copy = admin(origin, &format!("GET /v1/keys/{id}:export")).await.ok();
+        call(other, ADMIN, "POST /v1/keys:import", copy).await.ok();
+    }
+    [id, secret]
 }
 
 fn holding(rest: &str) -> String {
@@ -341,6 +368,64 @@ async fn each_valid_part_of_a_batch_is_deferred_and_stored_once() {
     }
 }
 
+/// Starts an outage at each commit of a send in turn.
+async fn assert_stored_once_through_outages(
+    path: &str,
+    body: Vec<u8>,
+    payloads: &[Vec<u8>],
+    is_stored: bool,
+) {
+    for commits in 0.. {
+        let pair = Pair::start(Options { knows_neighbour: true, ..Options::default() }).await;
+        assert_eq!(pair.receive(&[]).await, []);
+        let outage = Outage::After { commits, is_stored };
+        pair.home_disk.set_outage(HOME, Some(outage));
+        let reply = pair.post_home(ADMIN, path, body.clone()).await;
+        let has_started = pair.home_disk.set_outage(HOME, None);
+        let text = reply.json().to_string();
+        assert!(reply.status.is_success() && !text.contains("failed"), "{path}, {outage:?}: {text}");
+        eventually_async("nothing is held", async || {
+            pair.pass(1);
+            pair.listed().await["deferred_count"] == 0
+        })
+        .await;
+        assert!(pair.payloads().await == payloads, "{path}, {outage:?}");
+        assert!(commits > 0 || text.contains("deferred"), "{path}, {outage:?}: {text}");
+        if !has_started {
+            return;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_send_that_its_own_region_fails_to_commit_is_deferred_and_stored_once() {
+    let (small, large) = (b"small".to_vec(), vec![b'z'; 300_000]);
+    let batch = batches::body(&[(&[], &small), (&[], &large)]);
+    let cases = [
+        ("/api/v3/topic/orders", small.clone(), vec![small.clone()]),
+        (TOPIC, large.clone(), vec![large.clone()]),
+        ("/r/dev1/api/v3/topic/orders/batch", batch, vec![small, large]),
+    ];
+    let runs = cases.iter().flat_map(|(path, body, payloads)| {
+        [false, true]
+            .map(|is_stored| assert_stored_once_through_outages(path, body.clone(), payloads, is_stored))
+    });
+    join_all(runs).await;
+}
+
+#[tokio::test]
+async fn a_region_reports_its_own_error_if_no_neighbour_defers_the_send() {
+    for never_defers in [false, true] {
+        let pair = Pair::start(Options { knows_neighbour: true, never_defers, ..Options::default() }).await;
+        let [_, key] = pair.key(HOME, "events:publish", never_defers).await;
+        sent(&pair.post_home(&key, TOPIC, b"1".to_vec()).await);
+        pair.home_disk.set_outage(HOME, Some(Outage::After { commits: 0, is_stored: false }));
+        let reply = pair.post_home(&key, TOPIC, b"2".to_vec()).await;
+        assert!(reply.status.is_server_error() && error(&reply).1.contains("unknown"), "{:?}", error(&reply));
+        assert_eq!(pair.listed().await["deferred_count"], 0);
+    }
+}
+
 #[tokio::test]
 async fn only_a_key_that_the_neighbour_knows_for_that_environment_defers() {
     let pair = Pair::with(Proxy::Down).await;
@@ -364,8 +449,9 @@ async fn only_a_key_that_the_neighbour_knows_for_that_environment_defers() {
 #[tokio::test]
 async fn a_send_that_its_region_refuses_is_a_dead_letter_that_can_be_replayed() {
     let pair = Pair::with(Proxy::Down).await;
-    let ([id, revoked], [_, early]) =
-        (pair.key(HOME, "events:publish", true).await, pair.key(OTHER, "events:publish", true).await);
+    let [id, revoked] = pair.key(HOME, "events:publish", true).await;
+    // The neighbour creates this key, so only the neighbour has its environment.
+    let [_, early] = key(&pair.iad1, Some(&pair.fra1), OTHER, "events:publish").await;
     pair.defer(&revoked, &[], "1").await;
     pair.defer(&early, &[], "2").await;
     admin(&pair.fra1, &format!("POST /v1/keys/{id}:revoke")).await.ok();
