@@ -32,8 +32,11 @@ impl Job {
         self.row.report_bytes > 0 && self.row.progress_digest != Some(0)
     }
 
+    /// A job that waits without a deadline has only a placeholder for its start time.
     fn deferred_until(&self) -> Option<Timestamp> {
-        (self.delivery.state == DeliveryState::Delayed && !self.is_blocked()).then_some(self.row.start_at)
+        let is_open_ended = self.row.suspension(&self.delivery).is_some_and(|wait| wait.deadline.is_none());
+        let has_start = self.delivery.state == DeliveryState::Delayed && !self.is_blocked() && !is_open_ended;
+        has_start.then_some(self.row.start_at)
     }
 
     /// Returns the digest of its state event, or once it has finished of its result.

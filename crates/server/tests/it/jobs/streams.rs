@@ -82,6 +82,18 @@ async fn a_viewer_resumes_after_any_event_despite_repeated_reports_and_a_restart
 }
 
 #[tokio::test]
+async fn a_waiting_job_shows_a_start_time_only_if_its_wait_has_a_deadline() {
+    for wait in [approval(), json!({ "kind": "wait", "name": "approval" })] {
+        let jobs = Jobs::with(json!({})).await;
+        let job = jobs.started_job().await;
+        jobs.suspend(&job, wait).await;
+        let state = Viewer::of(&job["id"]).poll(&jobs, "0s").await["events"][0].take();
+        assert_eq!(state["waiting_for"]["name"], "approval");
+        assert_eq!(state["start_at"], state["waiting_for"]["deadline"]);
+    }
+}
+
+#[tokio::test]
 async fn a_new_run_discards_exactly_what_it_will_emit_again() {
     let jobs = Jobs::with(json!({})).await;
     let job = jobs.started_job().await;
