@@ -1,8 +1,5 @@
 //! The timer thread. It wakes slots when their work is due. Once a second it also checks free space, closes
 //! idle environments and opens closed ones that are due.
-//!
-//! Each pass opens at most 64 environments, so 64 due ones that keep failing to open can starve the rest. A
-//! request still opens its environment.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -174,19 +171,18 @@ pub(super) fn look_after_slots(shared: &Arc<Shared>) {
 
 /// Opens the closed environments that have due work.
 fn open_due(shared: &Arc<Shared>, now: Reading) {
-    let due = shared.factory.due_environments(now.wall_millis, DUE_ENVIRONMENTS);
+    // A failed environment stays due and retries by itself, so it must not take the turn of another.
+    let failed = shared.slots().iter().filter(|slot| slot.has_failed()).count();
+    let due = shared.factory.due_environments(now.wall_millis, DUE_ENVIRONMENTS + failed);
     let mut outage = lock(&shared.timer.due_unknown);
     match due {
         Ok(due) => {
             if let Some(lasted) = outage.over(now.monotonic) {
                 tracing::warn!(target: LOG_TARGET, ?lasted, "listing due environments recovered");
             }
-            for environment in due {
-                if let Ok(slot) = shared.slot_blocking(&environment)
-                    && !slot.is_open()
-                {
-                    slot.notify(Command::Tick);
-                }
+            let slots = due.iter().flat_map(|environment| shared.slot_blocking(environment));
+            for slot in slots.filter(|slot| !slot.is_open() && !slot.has_failed()).take(DUE_ENVIRONMENTS) {
+                slot.notify(Command::Tick);
             }
         }
         Err(error) => {

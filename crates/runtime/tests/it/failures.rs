@@ -19,6 +19,9 @@ use millpond_test_wait::eventually_async;
 use crate::support::{ENVIRONMENT, World, lease, send};
 use crate::uploads;
 
+/// The start of the names of environments that never open.
+const UNOPENABLE: &str = "orgs/o/projects/p/envs/broken";
+
 /// The faults to inject into the next store operations.
 #[derive(Default)]
 pub(crate) struct Faults {
@@ -150,7 +153,7 @@ impl StoreFactory for FaultyDisk {
         if take(&self.faults.corrupt) {
             return Err(StoreError::new(StoreErrorKind::Corrupt, "open"));
         }
-        if take(&self.faults.unopenable) {
+        if take(&self.faults.unopenable) || environment.starts_with(UNOPENABLE) {
             return Err(StoreError::new(StoreErrorKind::Unavailable, "open"));
         }
         let (store, mut opened) = self.disk.open(environment)?;
@@ -436,6 +439,22 @@ async fn a_request_that_reads_a_damaged_page_fails_and_others_go_on() {
     let refused = world.engine.submit(ENVIRONMENT, get).await;
     assert!(matches!(refused, Err(EngineError::Corrupt(_))), "{refused:?}");
     world.send("mail", "new").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn environments_that_fail_to_open_do_not_keep_a_due_one_closed() {
+    let memory = MemoryDisk::new();
+    let broken = (0..70).map(|number| (format!("{UNOPENABLE}{number}"), 1));
+    for (environment, due) in broken.chain([(ENVIRONMENT.to_owned(), 2)]) {
+        memory.create_environment(&environment).expect("it is created");
+        memory.set_next_due(&environment, Some(due)).expect("it exists");
+    }
+    let world = World::over(Arc::new(FaultyDisk { disk: Arc::new(memory), faults: Arc::default() })).await;
+    eventually_async("the healthy environment opens", async || {
+        world.pass(Duration::from_secs(1));
+        world.engine.stats().environments_open == 1
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
