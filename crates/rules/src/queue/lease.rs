@@ -3,8 +3,7 @@
 //! Every change to a queue is followed by [`Core::serve_changed_queues`], which serves waiting requests in order.
 //! The same code therefore assigns a message whether it arrives before or after the request.
 //!
-//! For a group, `min_messages` and the start of `max_wait` consider all its ready messages, even if the
-//! request reads one partition or has a lower in-flight limit.
+//! For a group, `max_wait` starts with any of its ready messages, even if the request reads another partition.
 //!
 //! Validation order: queue or group, message counts, timeout, wait times, group options, number of waiters,
 //! the request's in-flight limit.

@@ -2,8 +2,7 @@
 //!
 //! Closing a socket with unread bytes resets it, and many clients then report the reset instead of the error
 //! response. The rest of the body is therefore discarded for up to [`LINGER_MAX`]. A client that takes longer
-//! sees a broken pipe, which `Expect: 100-continue` avoids. An early 413 has no `Connection: close`, so a
-//! client may try to reuse a connection that has been closed.
+//! sees a broken pipe, which `Expect: 100-continue` avoids.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
