@@ -95,24 +95,35 @@ impl Create {
         new.ttl = self.ttl;
         new.rate_limit = self.rate_limit;
         let client = self.common.client()?;
+        let missing = missing_environment(&client, new.parent.as_deref()).await;
         let created = client.create_key(&new).await;
         let created = created.map_err(|error| {
             Failure::call_in_state("create a key", &error, "see docs/guides/secure-a-server.md")
         })?;
+        // The notice reveals a mistyped name. A server of 0.4 or earlier does not create the environment.
+        match (missing, missing_environment(&client, missing).await) {
+            (_, Some(name)) => {
+                notice(&format!(
+                    "warning: {name} does not exist; create it with `millpond environment create`"
+                ));
+            }
+            (Some(name), None) if !self.common.format.json => notice(&format!("created environment {name}")),
+            _ => {}
+        }
         if !self.common.format.json {
             let key = &created.key;
             notice(&format!("created {} for {}; its secret is shown only once", key.key_id, key.parent));
         }
-        if let Some(parent) = new.parent.filter(|parent| parent.contains("/envs/"))
-            && client.list_environments().await.is_ok_and(|names| !names.contains(&parent))
-        {
-            notice(&format!(
-                "warning: {parent} does not exist; create it with `millpond environment create`"
-            ));
-        }
         self.common.format.show(&created, || created.secret.clone())?;
         Ok(Exit::Done)
     }
+}
+
+/// Returns a key's parent if it is an environment that is known not to exist.
+async fn missing_environment<'a>(client: &Client, parent: Option<&'a str>) -> Option<&'a str> {
+    let name = parent.filter(|parent| parent.contains("/envs/"))?;
+    let names = client.list_environments().await.ok()?;
+    names.iter().all(|own| own != name).then_some(name)
 }
 
 async fn list(common: &Common) -> Outcome {

@@ -226,6 +226,19 @@ fn environments_are_created_listed_and_deleted() {
 }
 
 #[test]
+fn a_key_for_a_new_environment_is_enough_to_send() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let server = start(&mut serve(directory.path()));
+    let create = || server.run(&["key", "create", "--scope=admin", "--parent=orgs/a/projects/b/envs/c"]);
+    let first = create();
+    assert!(first.stderr.starts_with("created environment orgs/a/projects/b/envs/c\n"), "{first:?}");
+    run_with(&server, first.stdout.trim(), &["job-queue", "create", "mail"]).done();
+    let second = create();
+    assert!(second.stderr.starts_with("created key_") && second.stderr.lines().count() == 1, "{second:?}");
+    run_with(&server, second.stdout.trim(), &["job", "send", "mail"]).done();
+}
+
+#[test]
 fn the_limits_per_client_apply_over_tcp() {
     let directory = tempfile::tempdir().expect("a directory");
     let server = start(serve(&directory.path().join("a")).args(["--unauthenticated-rate-limit", "1"]));

@@ -33,7 +33,14 @@ pub(crate) async fn create(
     let parent = request.parent.clone().unwrap_or_else(|| Parent::from(&target.environment.name));
     let caller = caller();
     caller.require_within(&parent.to_string())?;
-    let (key, secret) = keyring(app)?.create(request, &parent).await?;
+    let keyring = keyring(app)?;
+    // Creating an environment needs the same rights. It comes first, because it is safe to repeat after a failure.
+    if let Some(environment) = parent.environment()
+        && app.engine.create_environment(&environment.to_string()).await?
+    {
+        tracing::info!(target: AUDIT_TARGET, caller = caller.id, %environment, "environment created for an access key");
+    }
+    let (key, secret) = keyring.create(request, &parent).await?;
     let scopes = key.scopes.join(" ");
     tracing::info!(target: AUDIT_TARGET, caller = caller.id, key_id = key.id, parent = key.parent, scopes, "access key created");
     let mut response = json(json!(Key { secret: Some(secret), ..show(app, key) }).to_string());
