@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
-use crate::call::Call;
+use crate::call::{Call, encode};
 use crate::client::Client;
 use crate::error::Error;
 use crate::jobs::{CallLink, JobReference};
@@ -209,5 +209,18 @@ impl Client {
         message_id: &str,
     ) -> Result<MessageDiagnosis, Error> {
         self.fetch(Call::get(&format!("{}:why", self.source_message_path(&of.into(), message_id)?))).await
+    }
+
+    /// Returns where a message is stored, as `queues/ID` or `topics/ID`.
+    ///
+    /// # Errors
+    /// `message_not_found`.
+    pub async fn locate_message(&self, message_id: &str) -> Result<String, Error> {
+        #[derive(Deserialize)]
+        struct Located {
+            path: String,
+        }
+        let path = format!("{}/{}:locate", self.collection_path("messages"), encode(message_id));
+        Ok(self.fetch::<Located>(Call::get(&path)).await?.path)
     }
 }

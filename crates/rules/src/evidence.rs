@@ -111,7 +111,7 @@ pub fn error_summary(output: &str) -> String {
     first_line(&job_history::error_in(output)).to_owned()
 }
 
-fn first_line(error: &str) -> &str {
+pub(crate) fn first_line(error: &str) -> &str {
     truncated(error.trim_start().lines().next().unwrap_or_default(), SUMMARY_BYTES_MAX).trim_end()
 }
 

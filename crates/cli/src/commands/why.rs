@@ -6,6 +6,7 @@ pub(super) mod advice;
 mod app;
 mod attention;
 pub(super) mod findings;
+mod holder;
 mod limits;
 mod missing;
 mod related;
@@ -18,7 +19,7 @@ use millpond_client::diagnosis::{
 };
 use millpond_client::inspect::MessageDetail;
 use millpond_client::overview::{Attention, OverviewItem};
-use millpond_client::{Client, DeadLetterQuery, Error, Why as Reason};
+use millpond_client::{Client, DeadLetterQuery, Error, ErrorCode, Why as Reason};
 use serde::Serialize;
 
 use super::job::id::is_uuid;
@@ -38,7 +39,7 @@ const DAMAGE_SAMPLE: u32 = 20;
     mut_arg("group", |group| group.requires(Resettable::<clap::Id>::Reset).requires("subject")),
 )]
 pub(crate) struct Why {
-    /// ID or full name of the queue; omit with --topic [default: every queue and group that needs attention]
+    /// ID or full name of the queue, or only the ID of a job or message; omit with --topic [default: every queue and group that needs attention]
     queue: Option<String>,
 
     /// ID of one message, or UUID of one job, to explain
@@ -105,6 +106,13 @@ impl Why {
             return self.explain_message(&client, &reader, id).await;
         }
         let found = examine(&client, &reader).await;
+        // A queue can be named like a job or message, and then takes precedence.
+        if let (Reader::Queue(id), Err(error)) = (&reader, &found)
+            && error.code() == Some(&ErrorCode::QueueNotFound)
+            && let Some(queue) = holder::queue_of(&client, id).await?
+        {
+            return self.explain_message(&client, &Reader::Queue(queue), id).await;
+        }
         let (diagnosis, context) = found.map_err(|error| cannot_diagnose(&reader, &error))?;
         self.explain(&reader, &diagnosis, context, None)
     }
@@ -154,7 +162,11 @@ impl Why {
         }
         let on_evidence =
             advice::on_evidence(reader, diagnosis, app.as_ref().is_some_and(|own| own.consumer.is_some()));
-        let is_superseded = matches!(why.reason.as_str(), "empty" | "delivering") && !on_evidence.is_empty();
+        let is_superseded = match why.reason.as_str() {
+            "empty" | "delivering" => !on_evidence.is_empty(),
+            "all_leased" => findings::lacks_acks(diagnosis),
+            _ => false,
+        };
         if is_superseded {
             advice.clear();
         }
@@ -199,7 +211,10 @@ impl Why {
             Some(advice) => Some(advice),
             None => related::advice(&client.jobs(), &reader.words(), &found).await,
         };
-        let advice = on_job.unwrap_or_else(|| advice::on_message(reader, &found, can_replay));
+        let mut advice = on_job.unwrap_or_else(|| advice::on_message(reader, &found, can_replay));
+        if findings::mentions_missing_ack(&found.sentence) {
+            advice = advice::on_missing_ack(&advice);
+        }
         self.common.format.show(&MessageAnswer { found: &found, advice: &advice }, || {
             let text = attempts::append(safe(&found.sentence), &found.attempts);
             if advice.is_empty() { text } else { format!("{text}\nwhat to do: {}", safe(&advice)) }

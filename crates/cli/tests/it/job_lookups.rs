@@ -42,3 +42,27 @@ fn a_superseded_job_names_its_replacement_and_a_wait_follows_it() {
     server.run(&["job", "complete", QUEUE, &lease, "--output", "3"]).done();
     assert_eq!(Ran::of(waiting.wait_with_output().unwrap()).done(), "3\n");
 }
+
+#[test]
+fn why_explains_a_job_or_message_by_its_id_alone() {
+    let (_directory, server) = server(&[]);
+    let id = send(&server, &[]);
+    let explained = server.json_one("why", &[QUEUE, &id]);
+    let message = explained["message_id"].as_str().expect("an ID");
+    for spelling in [&id, &id.replace('-', ""), message] {
+        assert_eq!(server.json_one("why", &[spelling]), explained);
+    }
+
+    server.run(&["job-queue", "create", "other"]).done();
+    server.run(&["job", "send", "other", "--id", &id]).done();
+    assert!(server.run(&["why", &id]).failed(1).contains("`millpond why QUEUE JOB`"));
+    server.run(&["job-queue", "create", &id]).done();
+    assert_eq!(server.json_one("why", &[&id])["reason"], "empty");
+
+    server.run(&["job", "delete", QUEUE, &id, "--yes"]).done();
+    assert!(server.run(&["why", message]).failed(1).contains(&format!("`millpond why QUEUE {message}`")));
+    server.run(&["topic", "create", "news"]).done();
+    let published = server.run(&["send", "--topic", "news", "1"]).done();
+    let error = server.run(&["why", published.trim()]).failed(1);
+    assert!(error.contains("`millpond why --topic news --group GROUP msg_"), "{error}");
+}

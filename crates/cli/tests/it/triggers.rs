@@ -158,6 +158,56 @@ fn a_deployment_that_keeps_failing_is_flagged_with_the_way_to_stop_it() {
     assert!(!server.run(&["deployment", "list"]).done().contains("failing"));
 }
 
+/// Pushes one message of the topic `id` to an endpoint that returns 200 and never acks. Returns the message's ID.
+fn push_without_ack(server: &Server, id: &str, lease: &str) -> String {
+    server.run(&["topic", "create", id]).done();
+    let target = mock::serve(|_| (200, ""));
+    let body = json!({ "topic": id, "group": "g", "target": target, "max_deliveries": 1, "visibility_timeout": lease });
+    assert_eq!(server.post(&format!("/v1/triggers?trigger_id={id}"), &body).0, 200);
+    server.run(&["send", "--topic", id, "1"]).done().trim_end().to_owned()
+}
+
+#[test]
+fn why_reports_an_endpoint_that_returns_200_without_an_ack() {
+    let (_directory, server) = server();
+    let expired = push_without_ack(&server, "expired", "1s");
+    let held = push_without_ack(&server, "held", "1h");
+    let why = |topic, id: &[&str]| server.run(&[&["why", "--topic", topic, "--group", "g"], id].concat());
+    eventually("the push has ended", || why("held", &[]).stdout.contains("1 message is still leased"));
+    // On a slow machine, the short lease can expire before the endpoint responds.
+    eventually("a lease has expired after its push", || {
+        let text = why("expired", &[]).stdout;
+        if text.contains("before the worker responded") {
+            server.run(&["group", "replay", "g", "--topic", "expired", "--yes"]).done();
+        }
+        text.contains("dead-lettered") && text.contains("HTTP 200")
+    });
+    for (topic, id) in [("held", held.as_str()), ("expired", &expired)] {
+        for text in [why(topic, &[]).done(), why(topic, &[id]).done()] {
+            let report = format!("HTTP 200 from trigger {topic}, whose handler did not ack the message");
+            assert!(text.contains(&report) && text.contains("have the endpoint ack each message"), "{text}");
+            assert!(!text.contains("wait for the workers"), "{text}");
+        }
+    }
+    assert!(!why("expired", &[]).done().contains("still leased"));
+}
+
+#[test]
+fn why_reports_a_trigger_on_the_name_of_a_queue() {
+    let (_directory, server) = server();
+    let why = |queue| server.run(&["why", queue]).done();
+    for (queue, topic) in [("receipts", "receipts"), ("orders-eu", "orders-*")] {
+        server.run(&["job-queue", "create", queue]).done();
+        server
+            .run(&["trigger", "create", queue, "--topic", topic, "--group", "g", "--target", TARGET])
+            .done();
+    }
+    assert!(why("receipts").contains("Trigger receipts has no effect on this queue"));
+    assert!(!why("orders-eu").contains("Trigger"));
+    server.run(&["job", "send", "orders-eu"]).done();
+    assert!(why("orders-eu").contains("Trigger orders-eu has no effect on this queue"));
+}
+
 #[test]
 fn the_secret_is_printed_and_replaced() {
     let (_directory, server) = server();

@@ -78,14 +78,14 @@ pub struct Trail {
     pub is_copy: bool,
     /// The job that replaces it, if it is a failed job whose dead letter was redriven.
     pub redriven_as: Option<Box<Successor>>,
-    /// What it waits for, if it is a job that is blocked, rate-limited, abandoned or retrying a step.
-    /// Only [`EvidenceCommand::Locate`] sets it.
+    /// What it waits for, if it is a job that is blocked, rate-limited, abandoned or retrying a step, or a pushed
+    /// message without an ack. Only [`EvidenceCommand::Locate`] sets it.
     pub blocker: Option<Box<Blocker>>,
     /// The names of a job's signals that no wait has taken. Only [`EvidenceCommand::Locate`] sets them.
     pub pending_signals: Box<[Box<str>]>,
 }
 
-/// What keeps one job from running.
+/// What holds up one job or message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Blocker {
@@ -111,6 +111,8 @@ pub enum Blocker {
     Call(Vec<CallLink>),
     /// A circuit breaker is open, or has no room while it recovers.
     Breaker(Box<BreakerView>),
+    /// The message is still leased, although its push has succeeded. This is the pusher's report.
+    Unacked(Box<str>),
 }
 
 /// A message's current location or outcome.
@@ -161,6 +163,8 @@ pub struct Health {
     pub last_failure: Option<LastFailure>,
     /// Whether it has no circuit breaker, and its latest failures would have opened one.
     pub suggests_breaker: bool,
+    /// The number of its leases whose pushes have succeeded without an ack, and the pusher's report on one of them.
+    pub unacked: Option<(usize, Box<str>)>,
     /// Its backlog in recent samples, oldest first. Only an overview has this and the following fields.
     pub trend: Vec<u64>,
     /// The reasons why its work is stuck or failing now.

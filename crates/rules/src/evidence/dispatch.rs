@@ -188,7 +188,7 @@ impl Transaction<'_> {
                     _ => None,
                 }
             }
-            None => None,
+            None => self.core.unacked_report(row).map(Blocker::Unacked),
         };
         Ok(Trail { blocker: blocker.map(Box::new), pending_signals, ..trail })
     }

@@ -131,6 +131,13 @@ impl Core {
         }
     }
 
+    fn unacked(&self, reader: &QueueState) -> Option<(usize, Box<str>)> {
+        let cursors = reader.group()?.cursors.values();
+        let mut reports = cursors.filter_map(|number| Some(&self.queues.get(number)?.cursor()?.unacked));
+        let count = reports.clone().map(BTreeMap::len).sum();
+        Some((count, reports.find_map(|own| own.values().next_back())?.clone()))
+    }
+
     fn healths(&mut self, readers: &[QueueNumber], stamp: &Stamp) -> Step<Vec<Health>> {
         let rows = readers.iter().filter_map(|queue| self.jobs.queues.get(queue).cloned()).collect();
         let mut jobs = self.job_queue_views(rows, stamp)?.into_iter().peekable();
@@ -155,6 +162,7 @@ impl Core {
                     .recent_failure(queue, stamp)
                     .map(|(last, in_a_row)| LastFailure { in_a_row, ..last.clone() }),
                 suggests_breaker: self.suggests_breaker(queue) && self.recent_failure(queue, stamp).is_some(),
+                unacked: self.unacked(queue),
                 trend: Vec::new(),
                 urgent: Vec::new(),
                 blocking_job: None,

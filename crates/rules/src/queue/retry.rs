@@ -79,7 +79,10 @@ impl Core {
     fn count_attempt(&mut self, row: &mut DeliveryRow, ended: Ended<'_>, now: Timestamp) {
         match ended {
             Ended::Nacked(_, error) => self.record_attempt(row, AttemptOutcome::Failed, error, now),
-            Ended::Lost => self.record_attempt(row, AttemptOutcome::LeaseExpired, None, row.due_at),
+            Ended::Lost => {
+                let report = self.unacked_report(row);
+                self.record_attempt(row, AttemptOutcome::LeaseExpired, report.as_deref(), row.due_at);
+            }
         }
         let Some(queue) = self.queues.get(&row.queue) else { return };
         let spends = match ended {

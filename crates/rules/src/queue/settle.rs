@@ -13,6 +13,7 @@ use std::time::Duration;
 use crate::app::state::Fate;
 use crate::apply::Stop;
 use crate::change::{Claim, LeaseKey, RowKey};
+use crate::evidence::first_line;
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::outcome::{Outcome, Rejection, show_duration};
 use crate::queue::claim_cache::SqlSettlement;
@@ -135,7 +136,7 @@ impl Core {
                     Ended::Nacked(delay, settlement.holder.error.as_deref()),
                     stamp,
                 ),
-                SettleAction::EndCall => self.end_call(delivery, stamp),
+                SettleAction::EndCall => self.end_call(delivery, settlement.holder.error.as_deref(), stamp),
                 SettleAction::Reserve => self.reserve(delivery),
             }
             self.note_asked(delivery, settlement.holder.asked_at.or(last));
@@ -392,22 +393,35 @@ impl Core {
     /// Handles a push whose handler returned successfully. If the handler moved the lease's deadline, the
     /// message is redelivered at that time. If it never fetched the message, it is retried as if the push had
     /// failed.
-    fn end_call(&mut self, sequence: Sequence, stamp: &Stamp) {
+    fn end_call(&mut self, sequence: Sequence, report: Option<&str>, stamp: &Stamp) {
         let Some(row) = self.rows.live(sequence) else { return };
         match row.hold {
             Hold::Granted if planted!(EndCallFreesAll) => {
                 self.end_attempt(sequence, Ended::Nacked(None, None), stamp);
             }
-            Hold::Granted => {}
+            Hold::Granted => self.note_unacked(row.queue, sequence, report),
             Hold::Extended if planted!(EndCallKeepsSlot) => {}
-            Hold::Extended if self.outlives_call(row) => {}
+            Hold::Extended if self.outlives_call(row) => self.note_unacked(row.queue, sequence, report),
             Hold::Extended if row.is_progress() => self.reschedule(sequence, stamp.now),
             Hold::Extended => {
                 let wait = self.jump.remaining(stamp.now, row.due_at);
                 self.end_attempt(sequence, Ended::Nacked(Some(wait), None), stamp);
             }
-            Hold::Reserved => self.end_attempt(sequence, Ended::Nacked(None, None), stamp),
+            Hold::Reserved => self.end_attempt(sequence, Ended::Nacked(None, report), stamp),
         }
+    }
+
+    /// Records the report on a push whose lease continues. Any write to its row clears the record.
+    fn note_unacked(&mut self, queue: QueueNumber, delivery: Sequence, report: Option<&str>) {
+        let cursor = self.queues.get_mut(&queue).and_then(QueueState::cursor_mut);
+        if let (Some(cursor), Some(report)) = (cursor, report) {
+            cursor.unacked.insert(delivery, first_line(report).into());
+        }
+    }
+
+    /// Returns the report on a leased delivery's push, if that has succeeded without an ack.
+    pub(crate) fn unacked_report(&self, row: &DeliveryRow) -> Option<Box<str>> {
+        self.queues.get(&row.queue)?.cursor()?.unacked.get(&row.sequence).cloned()
     }
 
     fn reserve(&mut self, sequence: Sequence) {

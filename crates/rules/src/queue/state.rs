@@ -233,14 +233,15 @@ impl QueueState {
             DeliveryState::Cancelled | DeliveryState::Completed | DeliveryState::Dead => {}
         }
         if row.state == DeliveryState::Leased || row.is_rescheduled() {
-            self.forget_asked(row.sequence);
+            self.forget_holder(row.sequence);
         }
     }
 
-    /// Forgets the client timestamp of the holder's last request.
-    pub(crate) fn forget_asked(&mut self, delivery: Sequence) {
+    /// Forgets what only memory knows about a lease's holder.
+    pub(crate) fn forget_holder(&mut self, delivery: Sequence) {
         if let Part::Cursor(cursor) = &mut self.part {
             cursor.asked.remove(&delivery);
+            cursor.unacked.remove(&delivery);
         }
     }
 

@@ -113,7 +113,7 @@ impl Core {
         if old.is_rescheduled()
             && let Some(queue) = self.queues.get_mut(&old.queue)
         {
-            queue.forget_asked(sequence);
+            queue.forget_holder(sequence);
         }
         if self.may_have_history(&old) {
             self.forget_history(sequence);

@@ -27,6 +27,9 @@ pub(crate) struct Cursor {
     pub(crate) era: u32,
     /// The client timestamp of each lease holder's last request.
     pub(crate) asked: BTreeMap<Sequence, Timestamp>,
+    /// The pusher's report on each lease whose push has succeeded without an ack. It is only evidence, so it is not
+    /// stored.
+    pub(crate) unacked: BTreeMap<Sequence, Box<str>>,
 }
 
 /// A change to a cursor's runs.

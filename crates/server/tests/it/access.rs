@@ -48,6 +48,13 @@ impl Locked {
         self.call(ADMIN, "POST /v1/keys", request).await.ok()["secret"].as_str().expect("a secret").to_owned()
     }
 
+    /// Returns a key whose environment does not exist, like one that was copied from another region.
+    async fn key_without_environment(&self, scope: &str) -> String {
+        let key = self.key(json!({ "scopes": [scope], "parent": OTHER })).await;
+        assert!(self.server.engine.delete_environment(OTHER, false).await.expect("it exists"));
+        key
+    }
+
     async fn create_other(&self) {
         self.bare(ADMIN, "POST /v1/orgs/acme/projects/shop/envs?env_id=live").await.ok();
     }
@@ -111,6 +118,48 @@ async fn a_bound_admin_sees_and_manages_only_its_own_subtree() {
 }
 
 #[tokio::test]
+async fn a_key_for_one_environment_creates_it() {
+    let locked = Locked::start().await;
+    let environments = async || locked.bare(ADMIN, "GET /v1/environments").await.ok()["environments"].clone();
+    let request = json!({ "scopes": ["events:write"], "parent": OTHER });
+    let outsider = locked.key(json!({ "scopes": ["admin"], "parent": "orgs/else" })).await;
+    let writer = locked.key(json!({ "scopes": ["events:write"], "parent": "orgs/acme" })).await;
+    for key in [outsider, writer] {
+        assert_eq!(locked.call(&key, "POST /v1/keys", request.clone()).await.status, 403);
+    }
+    assert_eq!(environments().await, json!([{ "name": HOME }]));
+
+    let first = locked.key(request.clone()).await;
+    locked.bare(&first, "POST /v1/queues?queue_id=q").await.ok();
+    let second = locked.key(request.clone()).await;
+    assert_eq!(locked.bare(&second, "POST /v1/queues?queue_id=q").await.code(), "queue_already_exists");
+    assert_eq!(environments().await, json!([{ "name": OTHER }, { "name": HOME }]));
+
+    let open = Server::start().await;
+    assert_eq!(open.post("/v1/keys", request).await.code(), "invalid_state");
+    assert_eq!(open.get(&format!("/v1/{OTHER}/queues")).await.code(), "environment_not_found");
+}
+
+#[tokio::test]
+async fn why_names_a_trigger_only_to_a_key_that_may_list_triggers() {
+    let locked = Locked::start().await;
+    locked.bare(ADMIN, "POST /v1/queues?queue_id=mail").await.ok();
+    let trigger = json!({ "topic": "mail", "group": "g", "target": "http://127.0.0.1:9/" });
+    locked.call(ADMIN, "POST /v1/triggers?trigger_id=mailer", trigger).await.ok();
+    for request in [
+        json!({ "scopes": ["events:read"] }),
+        json!({ "role": "viewer" }),
+        json!({ "role": "viewer", "queues": ["mail"] }),
+        json!({ "role": "worker" }),
+    ] {
+        let key = locked.key(request.clone()).await;
+        let notes = locked.bare(&key, "GET /v1/queues/mail:why").await.ok()["notes"].to_string();
+        let may_list = locked.bare(&key, "GET /v1/triggers").await.status == 200;
+        assert_eq!(notes.contains("Trigger mailer"), may_list, "{request}: {notes}");
+    }
+}
+
+#[tokio::test]
 async fn deleting_an_environment_removes_its_data_and_revokes_its_keys() {
     let locked = Locked::start().await;
     locked.create_other().await;
@@ -133,7 +182,7 @@ async fn deleting_an_environment_removes_its_data_and_revokes_its_keys() {
 #[tokio::test]
 async fn a_deletion_that_finds_nothing_or_finds_data_changes_nothing() {
     let locked = Locked::start().await;
-    let key = locked.key(json!({ "scopes": ["events:write"], "parent": OTHER })).await;
+    let key = locked.key_without_environment("events:write").await;
     assert_eq!(locked.bare(ADMIN, &format!("DELETE /v1/{OTHER}?force=true")).await.status, 404);
     locked.create_other().await;
     locked.bare(&key, "POST /v1/queues?queue_id=q").await.ok();
@@ -257,7 +306,7 @@ async fn invalid_requests_for_a_key_name_the_field_and_an_open_server_creates_no
 #[tokio::test]
 async fn a_vercel_error_is_not_retryable_if_the_environment_of_the_key_is_missing() {
     let locked = Locked::start().await;
-    let key = locked.key(json!({ "scopes": ["events:publish"], "parent": OTHER })).await;
+    let key = locked.key_without_environment("events:publish").await;
     assert_eq!(locked.call(&key, "POST /api/v3/topic/t", json!(1)).await.status, 403);
     locked.create_other().await;
     assert_eq!(locked.call(&key, "POST /api/v3/topic/t", json!(1)).await.status, 201);

@@ -47,7 +47,7 @@ impl Follow {
         let jobs = self.common.client_for(&self.queue_or_id)?.jobs();
         let (queue, id) = match &self.id {
             Some(id) => (self.queue_or_id.clone(), id),
-            None => (id::queue_of(&jobs, &self.queue_or_id).await?, &self.queue_or_id),
+            None => (id::queue_of(&jobs, &self.queue_or_id, "job follow").await?, &self.queue_or_id),
         };
         let uuid =
             id::uuid(&jobs, &queue, id).await.map_err(|error| failed(&format!("follow job {id}"), &error))?;

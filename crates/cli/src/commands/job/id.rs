@@ -19,16 +19,21 @@ fn is_bare_uuid(id: &str) -> bool {
     id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
+/// Returns whether a text is a whole UUID, with or without hyphens.
+pub(crate) fn is_whole_uuid(text: &str) -> bool {
+    is_bare_uuid(&text.replace('-', ""))
+}
+
 /// Returns a bare UUID in the form that responses have.
 fn hyphenated(id: &str) -> String {
     [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]].join("-")
 }
 
-/// Returns the one queue of the environment that has a job with this UUID.
-pub(super) async fn queue_of(jobs: &Jobs, id: &str) -> Outcome<String> {
+/// Returns the one queue of the environment that has a job with this UUID. The advice names `command`.
+pub(crate) async fn queue_of(jobs: &Jobs, id: &str, command: &str) -> Outcome<String> {
     let what = format!("find job {id}");
     let failure = |exit, why: &str| Failure::new(exit, format!("cannot {what}"), why);
-    let advice = "name the queue too, as in `millpond job show QUEUE JOB`";
+    let advice = format!("name the queue too, as in `millpond {command} QUEUE JOB`");
     let bare = id.replace('-', "");
     if !is_bare_uuid(&bare) {
         return Err(failure(Exit::WrongUsage, "it is not a UUID").advise(advice));

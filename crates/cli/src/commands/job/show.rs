@@ -33,7 +33,7 @@ impl Show {
         let jobs = self.common.client()?.jobs();
         let (queue, id) = match &self.id {
             Some(id) => (self.queue_or_id.clone(), id),
-            None => (id::queue_of(&jobs, &self.queue_or_id).await?, &self.queue_or_id),
+            None => (id::queue_of(&jobs, &self.queue_or_id, "job show").await?, &self.queue_or_id),
         };
         let failed = |error| failed(&format!("show job {id}"), &error);
         let job = jobs.get(&queue, id).await.map_err(failed)?;

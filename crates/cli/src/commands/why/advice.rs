@@ -5,7 +5,7 @@ use millpond_client::diagnosis::{Diagnosis, LossKind, MessageDiagnosis, MessageR
 use millpond_client::jobs::JobQueue;
 
 use super::limits::{self, Names};
-use super::missing;
+use super::{findings, missing};
 use crate::commands::job::state;
 use crate::commands::reader::Reader;
 use crate::output::safe;
@@ -195,6 +195,12 @@ pub(super) fn on_damage(reader: &Reader) -> String {
     )
 }
 
+/// Returns the advice for a push endpoint that returns 2xx without an ack, followed by any `further` advice.
+pub(super) fn on_missing_ack(further: &str) -> String {
+    let advice = "have the endpoint ack each message before it responds (see docs/guides/push-to-an-endpoint.md), or push in batches (--max-batch-size), which an empty 2xx response acks";
+    if further.is_empty() { advice.to_owned() } else { format!("{advice}; {further}") }
+}
+
 /// Returns what to do about each loss and about a run of failures. A deploy resets the settings of an app's queue, so
 /// with `is_of_app` the advice names the app's configuration.
 pub(super) fn on_evidence(reader: &Reader, diagnosis: &Diagnosis, is_of_app: bool) -> Vec<String> {
@@ -229,7 +235,8 @@ pub(super) fn on_evidence(reader: &Reader, diagnosis: &Diagnosis, is_of_app: boo
     let on_failure = failing.map(|last| {
         format!("see the last failure in full with `millpond why {} {}`", reader.words(), last.message_id)
     });
-    on_losses.chain(on_failure).collect()
+    let on_acks = findings::lacks_acks(diagnosis).then(|| on_missing_ack(""));
+    on_losses.chain(on_acks).chain(on_failure).collect()
 }
 
 /// Returns what to do about one message or job; empty if its explanation says it all.

@@ -58,6 +58,11 @@ fn failure_note(failure: &LastFailure) -> String {
     format!("{subject} at {}{error}", at(failure.at))
 }
 
+fn unacked_note((count, report): &(usize, Box<str>)) -> String {
+    let leased = if *count == 1 { "1 message is".to_owned() } else { format!("{count} messages are") };
+    format!("{leased} still leased after a push, because a 2xx response is not an ack ({}).", quote(report))
+}
+
 /// Returns sentences about a queue's evidence. Only the last can end with a user's text.
 fn notes(health: &Health) -> Vec<String> {
     let noun = if health.jobs.is_some() { "job" } else { "message" };
@@ -77,16 +82,16 @@ fn notes(health: &Health) -> Vec<String> {
         .chain(stuck)
         .chain(copies)
         .chain(losses)
+        .chain(health.unacked.iter().map(unacked_note))
         .chain(health.last_failure.iter().map(failure_note))
         .chain(limits::notes(health))
         .collect()
 }
 
-/// Renders the response of `:why`. `known` replaces the queue's own reason, and
-/// `backlog` is a sentence about the group that holds most of it.
-pub(crate) fn explanation(health: &Health, known: Option<Why>, backlog: Option<String>) -> String {
-    let (why, notes): (_, Vec<_>) =
-        (known.unwrap_or_else(|| why(health)), backlog.into_iter().chain(notes(health)).collect());
+/// Renders the response of `:why`. `known` replaces the queue's own reason, and `notes` precede its own notes.
+pub(crate) fn explanation(health: &Health, known: Option<Why>, mut notes: Vec<String>) -> String {
+    let why = known.unwrap_or_else(|| why(health));
+    notes.extend(self::notes(health));
     let sentence =
         if notes.is_empty() { why.detail.clone() } else { format!("{}. {}", why.detail, notes.join(" ")) };
     let loss = |loss: &Loss| {

@@ -104,6 +104,7 @@ impl Located {
         };
         let worker = match trail.blocker.as_deref() {
             Some(Blocker::Snoozed(line)) => format!("; last log line: {}", quote(line)),
+            Some(Blocker::Unacked(report)) => format!("; its push has ended: {}", quote(report)),
             Some(Blocker::WorkerMissing(name, seen_at)) => {
                 format!("; its worker {name} has not been seen since {}", at(*seen_at))
             }

@@ -3,15 +3,16 @@
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
-use millpond_api::ErrorCode;
+use millpond_api::{ErrorCode, access};
 use millpond_rules::evidence::Health;
-use millpond_rules::queue::MessageRef;
+use millpond_rules::queue::{MessageRef, Role, Why};
 use millpond_rules::requests;
 
 use super::jobs::search::{id_of, lookup};
 use super::jobs::{groups, queue_of};
-use super::json;
 use super::messages::named;
+use super::{json, triggers};
+use crate::access::caller;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Environment, Query, ResourcePath, Target};
@@ -34,8 +35,36 @@ pub(crate) async fn of_queue(
         Some(queue) => groups::backlog_note(app, &path.environment, queue).await?,
         None => None,
     };
+    let trigger = trigger_note(app, &path.environment, &health).await?;
+    let notes = backlog.into_iter().chain(trigger).collect();
     let of_region = app.regions.as_ref().and_then(|regions| regions.why(&path.environment, &health.view));
-    Ok(json(explanation(&health, of_region, backlog)))
+    Ok(json(explanation(&health, of_region, notes)))
+}
+
+/// Points out a trigger that seems to be meant for a queue. Topics have their own names, so it has no effect there.
+async fn trigger_note(
+    app: &App,
+    environment: &Environment,
+    health: &Health,
+) -> Result<Option<String>, ApiError> {
+    let queue = &health.view.queue;
+    // Of the roles, only these may list triggers.
+    let may_list = caller().require_role(&[access::Role::Viewer, access::Role::Operator], "this").is_ok();
+    if matches!(queue.role, Role::Group { .. }) || caller().reach.is_limited() || !may_list {
+        return Ok(None);
+    }
+    // A wildcard can match by chance, so it counts only while no worker takes the queue's work.
+    let is_unserved = matches!(health.view.why, Why::NoConsumer { .. });
+    let views = triggers::all(app, environment).await?;
+    let mut found = views.iter().map(|view| &view.trigger);
+    let found = found.find(|own| own.topic == queue.name || is_unserved && own.matches(&queue.name));
+    Ok(found.map(|trigger| {
+        let noun = if health.jobs.is_some() { "jobs" } else { "messages" };
+        format!(
+            "Trigger {} has no effect on this queue: triggers push only topics, so these {noun} need a worker.",
+            trigger.id
+        )
+    }))
 }
 
 pub(crate) async fn of_message(
