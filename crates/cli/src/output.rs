@@ -173,8 +173,7 @@ pub(crate) fn setting(name: &str, value: &serde_json::Value) -> String {
 pub(crate) fn duration(length: Duration) -> String {
     let seconds = length.as_secs();
     if seconds < 60 {
-        // `as_secs_f64` rounds twice, which turns 3.47 into 3.4699999999999998.
-        return format!("{}s", length.as_nanos() as f64 / 1e9);
+        return crate::value::seconds(length);
     }
     let units = [
         (seconds / 86_400, "d"),

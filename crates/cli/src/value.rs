@@ -93,6 +93,12 @@ pub(crate) struct Assignment {
     pub(crate) value: Option<Value>,
 }
 
+/// Formats a duration as the API does: `90s`, `3.47s`.
+pub(crate) fn seconds(length: Duration) -> String {
+    // `as_secs_f64` rounds twice, which turns 3.47 into 3.4699999999999998.
+    format!("{}s", length.as_nanos() as f64 / 1e9)
+}
+
 /// The policies that are durations. They accept `5m`, like other command-line durations, as well as the API's
 /// `300s`.
 const DURATIONS: [&str; 6] =
@@ -102,7 +108,7 @@ const DURATIONS: [&str; 6] =
 pub(crate) fn assignment(text: &str) -> Result<Assignment, String> {
     let (path, value) = pair(text)?;
     let value = match DURATIONS.contains(&path.as_str()).then(|| duration(&value)) {
-        Some(Ok(duration)) => Value::String(format!("{}s", duration.as_secs_f64())),
+        Some(Ok(duration)) => Value::String(seconds(duration)),
         // An invalid duration is rejected later, with the name of its field.
         _ => serde_json::from_str(&value).unwrap_or(Value::String(value)),
     };
@@ -161,6 +167,14 @@ mod tests {
         }
         for text in ["", "5", "-1s", "soon", "infs", "NaNs"] {
             assert!(duration(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_assigned_duration_keeps_its_digits() {
+        for text in ["3.47s", "3s 470ms"] {
+            let assigned = assignment(&format!("visibility_timeout={text}")).expect("it is valid");
+            assert_eq!(assigned.value, Some(json!("3.47s")));
         }
     }
 

@@ -162,7 +162,8 @@ impl Transport {
     }
 
     pub(crate) fn timed_out(&self, timeout: Duration) -> Error {
-        self.unanswered(format!("timed out after {} s", timeout.as_secs_f64()))
+        // `as_secs_f64` rounds twice, which turns 3.47 into 3.4699999999999998.
+        self.unanswered(format!("timed out after {} s", timeout.as_nanos() as f64 / 1e9))
     }
 
     fn unanswered(&self, reason: String) -> Error {
@@ -224,6 +225,13 @@ mod tests {
                 "{url}"
             );
         }
+    }
+
+    #[test]
+    fn a_timeout_is_reported_with_its_own_digits() {
+        let transport = Transport::new("http://host", &Security::default()).expect("a valid URL");
+        let text = transport.timed_out(Duration::from_millis(3_470)).to_string();
+        assert!(text.contains("timed out after 3.47 s"), "{text}");
     }
 
     #[test]

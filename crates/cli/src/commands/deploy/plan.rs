@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use super::policy::Policy;
 use super::topic::overlap;
 use crate::exit::{Failure, Outcome};
+use crate::value::seconds;
 
 /// A trigger in the server's terms.
 #[derive(Clone, Debug, PartialEq)]
@@ -112,11 +113,6 @@ impl Trigger {
 /// Returns the ID of a queue that is given by full name or by ID.
 fn queue_id(name: &str) -> &str {
     name.rsplit('/').next().unwrap_or(name)
-}
-
-/// Formats a duration as the API does.
-pub(super) fn seconds(duration: Duration) -> String {
-    format!("{}s", duration.as_secs_f64())
 }
 
 fn ambiguous(one: &Planned, other: &Planned) -> Failure {

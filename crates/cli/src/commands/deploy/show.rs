@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::plan::{Plan, Trigger, seconds};
+use super::plan::{Plan, Trigger};
 use crate::output::{Table, count_of};
+use crate::value::seconds;
 
 /// Renders the plan as a table, with a sentence on the settings that all triggers share.
 pub(super) fn table(plan: &Plan, current: Option<&[Trigger]>) -> String {
