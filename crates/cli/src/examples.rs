@@ -5,17 +5,19 @@ use clap::Command;
 /// Shown by `millpond --help`.
 const QUICK_START: &str = "\
 millpond serve
-millpond queue create mail
-millpond send mail hello
-millpond work mail --exec cat --drain
+millpond job-queue create reports
+millpond job send reports '{\"month\": \"2026-10\"}'
+millpond job work reports --drain -- cat
+millpond job list reports
 ";
 
-/// One example per line. Each appears in the help of its command and of that command's family.
+/// One example per line. Each appears in the help of its command and of that command's family. `reports` is a job
+/// queue and `mail` a plain queue. A command that works on both shows jobs first.
 const EXAMPLES: &str = r#"millpond ack mail msg_…@1048577
 millpond alert set --email ops@example.com --webhook https://example.com/alerts
-millpond alert watch --queue mail --backlog 10000 --retry-depth 5
+millpond alert watch --queue reports --backlog 10000 --retry-depth 5
 millpond alert watch --breaker --failed-jobs 10 --no-worker 5m
-millpond alert unwatch --queue mail
+millpond alert unwatch --queue reports
 millpond alert show
 millpond alert test
 millpond alert list
@@ -33,12 +35,12 @@ millpond completions bash
 millpond config print --listen 127.0.0.1:9000
 millpond dashboard --database-url postgres://app@127.0.0.1/shop
 millpond dashboard --data-dir ./data --listen 127.0.0.1:8401
-millpond dead list mail --since 2h
+millpond dead list reports --since 2h
 millpond dead list --topic orders --group billing
-millpond dead errors mail
-millpond dead retry mail --error ERROR_ID
+millpond dead errors reports
+millpond dead retry reports --error ERROR_ID
 millpond dead retry reports --job JOB
-millpond dead delete mail --error ERROR_ID
+millpond dead delete reports --error ERROR_ID
 millpond demo
 millpond demo --listen 127.0.0.1:8401
 millpond deploy . --app http://127.0.0.1:3000 --deployment dpl_1 --dry-run
@@ -134,28 +136,30 @@ millpond limit list
 millpond limit show model
 millpond limit hold model --delay 30s
 millpond limit delete model --yes
+millpond message show reports JOB
 millpond message show mail msg_…
-millpond message delete mail msg_…
+millpond message delete reports JOB
 millpond nack mail msg_…@1048577 --delay 5m --error 'the mail server is down'
-millpond peek mail --state delayed
+millpond peek reports --state delayed
 millpond peek --topic orders --group billing
 millpond pg shell --database-url postgres://app@127.0.0.1/shop
 millpond pg shell -- -c 'select queue, ready, dead from stats'
 millpond publish '{"order": 7}' --type order.paid --source /checkout --id order-7
 millpond queue
-millpond queue create mail --set max_deliveries=5 --set backoff.initial=1s
 millpond queue create reports --policy standard --set retry_limit=5 --rate-limit 5/1s
+millpond queue create mail --set max_deliveries=5 --set backoff.initial=1s
 millpond queue list --filter 'paused = true'
-millpond queue show mail
-millpond queue peek jobs --limit 10
+millpond queue show reports
+millpond queue peek reports --limit 10
 millpond queue batches jobs
+millpond queue update reports --rate-limit 10/1s
 millpond queue update mail --set visibility_timeout=5m
-millpond queue pause mail
-millpond queue resume mail
+millpond queue pause reports
+millpond queue resume reports
 millpond queue replay mail --since 2h
 millpond queue redrive mail-dead --to mail
-millpond queue purge mail --target dead-letters
-millpond queue delete mail
+millpond queue purge reports --target dead-letters
+millpond queue delete reports
 millpond restore --from ./backup --data-dir ./data
 millpond rollback
 millpond rollback 3 --yes
@@ -165,9 +169,9 @@ millpond schedule list
 millpond schedule pause reports --key weekly
 millpond schedule resume reports --key weekly
 millpond schedule remove reports --key weekly
+millpond send reports '{"month": "2026-10"}' --dedup-key 2026-10 --wait
 millpond send mail '{"to": "ada@example.com"}' --delay 5m
 millpond send mail --file customers.jsonl --idempotency-key welcome-1
-millpond send reports '{"month": "2026-10"}' --dedup-key 2026-10 --wait
 millpond send --topic orders '{"order": 7}'
 millpond serve --data-dir ./data
 millpond serve --listen 0.0.0.0:8400 --admin-key-file admin.key --tls-cert cert.pem --tls-key key.pem
@@ -175,7 +179,7 @@ millpond serve --database-url postgres://millpond@127.0.0.1/shop
 millpond servers
 millpond signing-secret show
 millpond signing-secret rotate --grace 12h
-millpond stats mail --since 1d --bucket 1h --percentiles 50,99.9
+millpond stats reports --since 1d --bucket 1h --percentiles 50,99.9
 millpond stats --topic orders --group billing
 millpond subscription create receipts --queue mail --type order.paid
 millpond subscription list
@@ -195,11 +199,12 @@ millpond trigger show mail
 millpond trigger pushes mail
 millpond trigger delete mail
 millpond why
-millpond why mail
+millpond why reports
+millpond why JOB
 millpond why mail msg_…
 millpond why --topic orders --group billing
-millpond work mail --exec ./send-mail --concurrency 8
-millpond work reports -- ./build-report --pdf
+millpond work reports --concurrency 8 -- ./build-report --pdf
+millpond work mail --exec ./send-mail
 millpond work --topic orders --group billing --exec ./invoice --drain
 millpond workers reports
 "#;

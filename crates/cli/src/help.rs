@@ -6,9 +6,9 @@ use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 9] = [
     ("Get started", &["serve", "demo", "help"]),
-    ("Send and process, on plain queues and job queues", &["queue", "send", "work"]),
-    ("Inspect and repair", &["why", "doctor", "peek", "message", "dead", "stats", "dashboard", "pg"]),
     ("Run jobs", &["job", "job-queue", "limit", "schedule", "workers"]),
+    ("Send and process, on job queues and plain queues", &["queue", "send", "work"]),
+    ("Inspect and repair", &["why", "doctor", "peek", "message", "dead", "stats", "dashboard", "pg"]),
     ("Lease messages in scripts", &["lease", "ack", "nack", "extend"]),
     ("Publish and subscribe", &["topic", "group", "publish", "event", "subscription"]),
     ("Push to apps", &["trigger", "deploy", "deployment", "signing-secret", "app", "rollback"]),

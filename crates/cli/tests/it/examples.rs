@@ -27,6 +27,32 @@ fn the_examples_of_the_document_work() {
     assert!(run >= 24, "{run} examples");
 }
 
+/// Returns the examples at the end of a command's help.
+fn help_examples(server: &Server, words: &[&str]) -> Vec<String> {
+    let help = server.run(&[words, &["--help"]].concat()).done();
+    let (_, examples) = help.split_once("\nExamples:\n").expect("examples");
+    examples.lines().map(|line| line.trim().to_owned()).collect()
+}
+
+#[test]
+fn the_help_teaches_jobs_first() {
+    let directory = tempfile::tempdir().expect("a directory");
+    prepare(directory.path());
+    let server = Server::start(&directory.path().join("data"));
+    // The first example starts the server.
+    let script = help_examples(&server, &[])[1..].join("\n");
+    let mut shell = Command::new("sh");
+    shell.args(["-euc", &script]).env("PATH", path(directory.path())).envs(server.variables.clone());
+    let ran = crate::process::run(&mut shell);
+    assert!(ran.status.success(), "{ran:?}");
+    assert_eq!(server.json_one("job-list", &["reports"])["state"], "completed");
+    for command in ["dead", "message", "peek", "queue", "send", "stats", "why", "work"] {
+        let examples = help_examples(&server, &[command]);
+        let first = examples.iter().find(|line| line.split(' ').count() > 2).expect("one with a queue");
+        assert!(first.contains(" reports"), "{first}");
+    }
+}
+
 fn shell_lines(text: &str) -> impl Iterator<Item = &str> {
     let blocks = text.split("```sh\n").skip(1).filter_map(|block| block.split("\n```").next());
     blocks.flat_map(str::lines)

@@ -115,10 +115,11 @@ fn queue_list_shows_each_kind() {
     let (_directory, server) = server(&[]);
     server.run(&["queue", "create", "mail"]).done();
     failed_job(&server, &[]);
+    server.run(&["job", "complete", QUEUE, &send(&server, &[]), "--include-queued"]).done();
     for words in [&["queue", "list"][..], &["queue"]] {
         let text = server.run(words).done();
         assert_eq!([after(&text, "mail"), after(&text, QUEUE)], ["plain", "job"]);
-        assert!(text.ends_with("all failed\n"), "{text}");
+        assert!(text.ends_with("idle, has failed jobs\n"), "{text}");
     }
     assert_eq!(server.json("queue-list", &[]).len(), 2);
 }

@@ -72,7 +72,8 @@ pub(crate) fn exact_reason(status: &JobQueueStatus) -> &str {
 /// Returns the reason of a job queue's `why` for a table.
 pub(crate) fn reason(reason: &str) -> String {
     match reason {
-        "all_dead" => "all failed".to_owned(),
+        // The reason ignores completed jobs, so "all failed" would be wrong.
+        "all_dead" => "idle, has failed jobs".to_owned(),
         "all_delayed" => "all deferred".to_owned(),
         "all_leased" => "all active".to_owned(),
         reason => reason.replace('_', " "),

@@ -49,7 +49,11 @@ pub(super) fn print_list<T: Serialize>(
     job_queues: &[JobQueue],
 ) -> Outcome {
     if common.format.json || job_queues.is_empty() {
-        return common.format.list(queues, plain, "no queues; create one with `millpond queue create QUEUE`");
+        return common.format.list(
+            queues,
+            plain,
+            "no queues; create one with `millpond job-queue create QUEUE`",
+        );
     }
     if queues.len() > job_queues.len() {
         print(&format!("{}\n", plain.render()))?;
