@@ -87,7 +87,7 @@ impl Common {
 }
 
 /// The page size for lists.
-const PAGE: u32 = 1_000;
+pub(crate) const PAGE: u32 = 1_000;
 
 /// Returns up to `max` items of a list, and whether more may exist. `page` takes a page's size and token, and returns
 /// its items and the next token.

@@ -1,10 +1,12 @@
 //! Exit codes and error output: the failed operation, its cause and a suggested fix.
 
 use std::io::Write as _;
+use std::net::SocketAddr;
 use std::process::ExitCode;
 
 use millpond_client::{Error, ErrorCause, ErrorCode};
 
+use crate::connection::DEFAULT_URL;
 use crate::output::safe;
 
 pub(crate) const LIST_VERSIONS: &str = "list the stored versions with `millpond app versions`";
@@ -41,8 +43,23 @@ pub(crate) struct Failure {
     why: String,
     details: Vec<String>,
     advice: Option<String>,
-    /// The ID of the resource for which the server returned `unsuited_resource`.
-    unsuited: Option<Box<str>>,
+    subject: Option<Box<Subject>>,
+}
+
+/// The ID of the resource that a refusal is about.
+#[derive(Debug)]
+enum Subject {
+    /// The server returned `queue_not_found`.
+    Missing(String),
+    /// The server returned `unsuited_resource`.
+    Unsuited(String),
+}
+
+impl Subject {
+    fn of(error: &Error) -> Option<Self> {
+        let missing = error.missing_queue().map(|id| Self::Missing(id.to_owned()));
+        missing.or_else(|| error.unsuited_resource().map(|id| Self::Unsuited(id.to_owned())))
+    }
 }
 
 /// A command's result.
@@ -50,7 +67,7 @@ pub(crate) type Outcome<T = Exit> = Result<T, Failure>;
 
 impl Failure {
     pub(crate) fn new(exit: Exit, what: impl Into<String>, why: impl Into<String>) -> Self {
-        Self { exit, what: what.into(), why: why.into(), details: Vec::new(), advice: None, unsuited: None }
+        Self { exit, what: what.into(), why: why.into(), details: Vec::new(), advice: None, subject: None }
     }
 
     /// Creates a usage error.
@@ -68,7 +85,7 @@ impl Failure {
         };
         Self {
             advice: advice(error),
-            unsuited: error.unsuited_resource().map(Box::from),
+            subject: Subject::of(error).map(Box::new),
             ..Self::new(exit, format!("cannot {what}"), error.to_string())
         }
     }
@@ -90,7 +107,12 @@ impl Failure {
 
     /// Returns whether the request was refused for the kind of `queue`, and not of another queue that it names.
     pub(crate) fn is_wrong_kind(&self, queue: &str) -> bool {
-        self.unsuited.as_deref().is_some_and(|id| queue.rsplit('/').next() == Some(id))
+        matches!(self.subject.as_deref(), Some(Subject::Unsuited(id)) if queue.rsplit('/').next() == Some(id))
+    }
+
+    /// Returns the ID of the queue that the server did not find.
+    pub(crate) fn missing_queue(&self) -> Option<&str> {
+        if let Some(Subject::Missing(id)) = self.subject.as_deref() { Some(id) } else { None }
     }
 
     /// Creates the failure for SIGINT.
@@ -154,12 +176,23 @@ fn advice(error: &Error) -> Option<String> {
         Error::Unexpected { .. } => {
             Some("check that --server or MILLPOND_URL is the address of a Millpond server".to_owned())
         }
-        Error::Unreachable { .. } => Some(
-            "start a server with `millpond serve`, or select another with --server URL or MILLPOND_URL"
-                .to_owned(),
-        ),
+        Error::Unreachable { url, .. } => Some(format!(
+            "start a server with `millpond serve`, or select another with --server URL or MILLPOND_URL{}",
+            attached_advice(url).unwrap_or_default()
+        )),
         _ => None,
     }
+}
+
+/// Returns how to reach an attached server, which has no port, if `millpond dashboard` can provide one at `url`.
+fn attached_advice(url: &str) -> Option<String> {
+    let address = url.strip_prefix("http://")?.replace("localhost:", "127.0.0.1:");
+    let address = address.parse::<SocketAddr>().ok().filter(|address| address.ip().is_loopback())?;
+    let is_default = format!("http://{address}") == DEFAULT_URL;
+    let listen = if is_default { String::new() } else { format!(" --listen {address}") };
+    Some(format!(
+        "; if your application starts its own server, instead run `millpond dashboard{listen} --database-url URL` (or --data-dir DIR) to reach it"
+    ))
 }
 
 fn cause_advice(cause: ErrorCause) -> Option<&'static str> {
@@ -264,6 +297,20 @@ fn not_found_advice(code: &ErrorCode) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_dashboard_is_advised_only_for_an_address_that_it_can_listen_on() {
+        let text = |url: &str| {
+            Failure::call("x", &Error::Unreachable { url: url.to_owned(), reason: String::new() }).text()
+        };
+        for url in [DEFAULT_URL, "http://localhost:8400"] {
+            assert!(text(url).contains("`millpond dashboard --database-url URL`"), "{url}");
+        }
+        assert!(text("http://[::1]:9").contains("`millpond dashboard --listen [::1]:9 --database-url URL`"));
+        for url in ["http://10.0.0.1:8400", "http://queue:8400", "https://127.0.0.1:8400", "unix:/socket"] {
+            assert!(!text(url).contains("dashboard"), "{url}");
+        }
+    }
 
     #[test]
     fn the_exit_code_follows_from_what_the_caller_can_do() {

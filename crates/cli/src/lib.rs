@@ -29,6 +29,7 @@ mod serve_paused;
 mod serve_shared;
 mod services;
 mod spool;
+mod suggest;
 mod unused_options;
 mod value;
 mod wiring;
@@ -52,7 +53,7 @@ pub fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|argument| argument == watchdog::ARGUMENT) {
         return watchdog::run();
     }
-    let matches = help::group_commands(examples::add_to(Arguments::command())).get_matches();
+    let matches = parse_arguments();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     unused_options::warn(&matches);
     let outcome = match arguments.command {
@@ -105,7 +106,14 @@ pub fn main() -> ExitCode {
         Command::Work(command) => run_to_end(command.run()),
         Command::Workers(command) => run(command.run()),
     };
-    outcome.unwrap_or_else(|failure| failure.report()).into()
+    outcome.unwrap_or_else(|failure| suggest::queue(&matches, failure).report()).into()
+}
+
+/// Exits if the arguments are invalid or ask for help.
+fn parse_arguments() -> clap::ArgMatches {
+    let mut root = help::group_commands(examples::add_to(Arguments::command()));
+    let parsed = root.try_get_matches_from_mut(std::env::args_os());
+    parsed.unwrap_or_else(|error| suggest::command(&root, error).exit())
 }
 
 /// Returns the definitions of the commands, from which a test generates the tables of `docs/reference/cli.md`.

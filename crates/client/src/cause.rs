@@ -50,6 +50,17 @@ impl Error {
         }
     }
 
+    /// Returns the ID of the queue that a `queue_not_found` error is about, since a request can name several.
+    pub fn missing_queue(&self) -> Option<&str> {
+        match self {
+            // The response has no field for it.
+            Error::Refused(problem) if problem.code == ErrorCode::QueueNotFound => {
+                problem.detail.strip_prefix("queue ")?.strip_suffix(" does not exist")
+            }
+            _ => None,
+        }
+    }
+
     /// Returns the ID of the resource that an `unsuited_resource` error is about, since a request can name several.
     pub fn unsuited_resource(&self) -> Option<&str> {
         match self {

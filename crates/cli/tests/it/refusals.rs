@@ -193,6 +193,37 @@ fn a_server_that_cannot_be_reached_has_its_own_exit_code() {
         let stderr = Ran::of(run(millpond().args(arguments).args(["--server", &url]))).failed(3);
         assert!(stderr.contains(&format!("cannot reach {url}: ")), "{stderr}");
         assert!(stderr.contains("what to do: start a server with `millpond serve`"), "{stderr}");
+        assert!(stderr.contains("`millpond dashboard --listen 127.0.0.1:"), "{stderr}");
+    }
+}
+
+#[test]
+fn a_misspelt_command_gets_a_suggestion() {
+    for (words, meant) in [(&["qeueu"][..], "queue"), (&["wyh"], "why"), (&["job", "batch", "dad"], "add")] {
+        let stderr = Ran::of(run(millpond().args(words))).misused();
+        assert!(stderr.contains("tip: ") && stderr.contains(&format!("'{meant}'")), "{stderr}");
+    }
+}
+
+#[test]
+fn a_misspelt_queue_gets_a_suggestion_from_its_own_environment() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let server = Server::start(directory.path());
+    server.run(&["job-queue", "create", "receipts"]).done();
+    for words in [
+        &["why", "reciepts"][..],
+        &["send", "reciepts", "1"],
+        &["job", "send", "reciepts"],
+        &["job", "work", "reciepts", "--drain", "--", "cat"],
+        &["queue", "show", "reciepts", "--json"],
+    ] {
+        let stderr = server.run(words).failed(1);
+        assert!(stderr.contains("\n    did you mean receipts?\n"), "{words:?}: {stderr}");
+    }
+    server.run(&["environment", "create", "orgs/a/projects/b/envs/c"]).done();
+    for queue in ["orders", "orgs/a/projects/b/envs/c/queues/reciepts"] {
+        let stderr = server.run(&["why", queue]).failed(1);
+        assert!(stderr.contains("(queue_not_found)") && !stderr.contains("did you mean"), "{stderr}");
     }
 }
 
