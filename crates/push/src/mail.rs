@@ -4,8 +4,10 @@ use std::fmt;
 
 use lettre::message::Mailbox;
 use lettre::message::header::ContentType;
+use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
+use url::Url;
 
 /// An SMTP server and the sender's address. Each message uses a connection of its own.
 #[derive(Clone)]
@@ -26,6 +28,9 @@ pub enum MailSettingsError {
     /// The sender.
     #[error("mail-from is {0:?}, expected an address such as alerts@example.com")]
     From(String),
+    /// The private certificate authorities.
+    #[error("ca-file cannot be used for SMTP: {0}")]
+    Authorities(String),
 }
 
 /// A failed attempt to deliver an alert.
@@ -54,12 +59,28 @@ fn with_safe_default(url: &str) -> String {
     format!("{url}{}", if exposes_password { "?tls=required" } else { "" })
 }
 
+/// Returns the kind of TLS that a URL asks for, trusting the authorities in `pem` as well as the public ones.
+fn tls_trusting(url: &str, pem: &str) -> Result<Tls, MailSettingsError> {
+    let url = Url::parse(url).map_err(|_| MailSettingsError::Url)?;
+    let kind = match (url.scheme(), url.query()) {
+        ("smtps", _) => Tls::Wrapper,
+        (_, Some("tls=opportunistic")) => Tls::Opportunistic,
+        (_, Some(_)) => Tls::Required,
+        (_, None) => return Ok(Tls::None),
+    };
+    let builder = TlsParameters::builder(url.host_str().ok_or(MailSettingsError::Url)?.to_owned());
+    Certificate::from_pem(pem.as_bytes())
+        .and_then(|authorities| builder.add_root_certificate(authorities).build())
+        .map(kind)
+        .map_err(|error| MailSettingsError::Authorities(error.to_string()))
+}
+
 impl Mailer {
-    /// Checks the settings without connecting.
+    /// Checks the settings without connecting. `private_pem` holds certificate authorities to trust.
     ///
     /// # Errors
-    /// Either is invalid.
-    pub fn new(url: &str, from: &str) -> Result<Self, MailSettingsError> {
+    /// A setting is invalid.
+    pub fn new(url: &str, from: &str, private_pem: Option<&str>) -> Result<Self, MailSettingsError> {
         let query = url.split_once('?').map(|(_, query)| query);
         if query.is_some_and(|query| !matches!(query, "tls=required" | "tls=opportunistic")) {
             return Err(MailSettingsError::Url);
@@ -70,8 +91,12 @@ impl Mailer {
         if after_host.contains(['@', '#']) {
             return Err(MailSettingsError::Url);
         }
-        let builder = AsyncSmtpTransport::<Tokio1Executor>::from_url(&with_safe_default(url));
+        let url = with_safe_default(url);
+        let builder = AsyncSmtpTransport::<Tokio1Executor>::from_url(&url);
         let mut builder = builder.map_err(|_| MailSettingsError::Url)?;
+        if let Some(pem) = private_pem {
+            builder = builder.tls(tls_trusting(&url, pem)?);
+        }
         let from: Mailbox = from.parse().map_err(|_| MailSettingsError::From(from.to_owned()))?;
         // The default greeting is `[127.0.0.1]`, which relays reject. A path in the URL names another.
         let has_name = after_host.split('?').next().is_some_and(|path| path.len() > 1);
@@ -123,14 +148,14 @@ mod tests {
     #[test]
     fn invalid_settings_are_named() {
         for url in ["h:25", "http://h", "smtp://u:p@h?tsl=required"] {
-            assert_eq!(Mailer::new(url, "a@example.com").err(), Some(MailSettingsError::Url), "{url}");
+            assert_eq!(Mailer::new(url, "a@example.com", None).err(), Some(MailSettingsError::Url), "{url}");
         }
         for url in ["smtps://u:a/b@h", "smtps://u:123/b@h", "smtps://u:1#b@h", "smtps://u:a?b@h"] {
-            let error = Mailer::new(url, "a@example.com").expect_err(url);
+            let error = Mailer::new(url, "a@example.com", None).expect_err(url);
             assert!(error.to_string().contains("/ as %2F"), "{error}");
         }
-        assert!(Mailer::new("smtps://u%40example.com:a%2Fb@h", "a@example.com").is_ok());
-        assert_eq!(Mailer::new("smtp://h", "a").err(), Some(MailSettingsError::From("a".to_owned())));
+        assert!(Mailer::new("smtps://u%40example.com:a%2Fb@h", "a@example.com", None).is_ok());
+        assert_eq!(Mailer::new("smtp://h", "a", None).err(), Some(MailSettingsError::From("a".to_owned())));
         assert!(!is_address("a@example.com\r\nBcc: b@example.com"));
     }
 }

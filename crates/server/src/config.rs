@@ -391,7 +391,10 @@ impl RawSettings {
             regions: self.regions.map(RawRegions::resolve).transpose()?,
             push_allow: check_allowed(&self.push_allow)?,
             push_concurrency: check_range("push-concurrency", self.push_concurrency, 1, PUSHES_MAX)?,
-            mailer: self.mail.map(|(url, from)| Mailer::new(&url.0, &from)).transpose()?,
+            mailer: self
+                .mail
+                .map(|(url, from)| Mailer::new(&url.0, &from, access.trust.private_pem()))
+                .transpose()?,
             access,
         })
     }

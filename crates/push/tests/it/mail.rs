@@ -13,6 +13,8 @@ use millpond_test_wait::eventually_async;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 
+use crate::tls::{AUTHORITY, acceptor};
+
 const ENVIRONMENT: &str = "orgs/o/projects/p/envs/e";
 
 /// Serves one session, in which `verb` gets `refusal`. Returns the client's greeting.
@@ -40,9 +42,18 @@ async fn refuse(listener: &TcpListener, verb: &str, refusal: &str) -> String {
 async fn attempt(path: &str, verb: &str, refusal: &str) -> (String, AlertDelivery) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("smtp://u:p@{}{path}?tls=opportunistic", listener.local_addr().expect("an address"));
+    alert(&url, None, refuse(&listener, verb, refusal)).await
+}
+
+/// Raises an alert. Returns the result of the server's `session`, and the delivery after its first attempt.
+async fn alert<T>(
+    url: &str,
+    private_pem: Option<&str>,
+    session: impl Future<Output = T>,
+) -> (T, AlertDelivery) {
     let engine = Engine::start(EngineSettings::default(), Arc::new(new_store()));
     engine.create_environment(ENVIRONMENT).await.expect("it is created");
-    let mailer = Mailer::new(&url, "Queues <queues@example.com>").expect("valid");
+    let mailer = Mailer::new(url, "Queues <queues@example.com>", private_pem).expect("valid");
     let _alerter = Alerter::start(engine.clone(), CallSettings::default(), Some(mailer));
     let submit = async |command| {
         engine.submit(ENVIRONMENT, Command::Alert(command)).await.expect("a response").outcome
@@ -51,14 +62,14 @@ async fn attempt(path: &str, verb: &str, refusal: &str) -> (String, AlertDeliver
     change.emails = Some(vec!["ops@example.com".into()]);
     submit(AlertCommand::Configure(Box::new(change))).await;
     submit(AlertCommand::Test).await;
-    let greeting = refuse(&listener, verb, refusal).await;
+    let result = session.await;
     let delivery = eventually_async("the attempt is reported", async || {
         let Outcome::Alert(AlertOutcome::Alerts(alerts)) = submit(AlertCommand::List(1)).await else {
             panic!("not a list of alerts");
         };
         Some(alerts[0].deliveries[0].clone()).filter(|delivery| delivery.attempts > 0)
     });
-    (greeting, delivery.await)
+    (result, delivery.await)
 }
 
 #[tokio::test]
@@ -76,4 +87,24 @@ async fn a_permanent_error_ends_the_retries_and_is_recorded() {
 async fn the_greeting_names_the_domain_of_the_sender_or_the_path_of_the_url() {
     assert_eq!(attempt("", "MAIL", "550 no").await.0, "EHLO example.com");
     assert_eq!(attempt("/mx.example.org", "MAIL", "550 no").await.0, "EHLO mx.example.org");
+}
+
+#[tokio::test]
+async fn a_private_authority_is_trusted_only_if_it_is_configured() {
+    for (scheme, private_pem) in [("smtps", Some(AUTHORITY)), ("smtp", Some(AUTHORITY)), ("smtps", None)] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("{scheme}://u:p@localhost:{}", listener.local_addr().expect("an address").port());
+        let handshake = async {
+            let mut stream = BufReader::new(listener.accept().await.expect("a connection").0);
+            if scheme == "smtp" {
+                for reply in ["220 ready\r\n", "250-hello\r\n250 STARTTLS\r\n"] {
+                    stream.write_all(reply.as_bytes()).await.expect("written");
+                    stream.read_line(&mut String::new()).await.expect("read");
+                }
+                stream.write_all(b"220 go ahead\r\n").await.expect("written");
+            }
+            acceptor().accept(stream).await.is_ok()
+        };
+        assert_eq!(alert(&url, private_pem, handshake).await.0, private_pem.is_some(), "{url}");
+    }
 }

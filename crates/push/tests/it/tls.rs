@@ -14,17 +14,17 @@ use tokio_rustls::server::TlsStream;
 
 use crate::target::{Connection, Listener, OK, call, unreachable};
 
-const AUTHORITY: &[u8] = include_bytes!("tls/authority.pem");
+pub(crate) const AUTHORITY: &str = include_str!("tls/authority.pem");
 const CERTIFICATE: &[u8] = include_bytes!("tls/localhost.pem");
 const KEY: &[u8] = include_bytes!("tls/localhost-key.pem");
 
 fn trusting() -> CallSettings {
     let mut settings = CallSettings::default();
-    settings.trust(AUTHORITY).expect("a certificate");
+    settings.trust(AUTHORITY.as_bytes()).expect("a certificate");
     settings
 }
 
-async fn accept(listener: &Listener) -> std::io::Result<Connection<TlsStream<TcpStream>>> {
+pub(crate) fn acceptor() -> TlsAcceptor {
     let certificate = CertificateDer::from_pem_slice(CERTIFICATE).expect("a certificate");
     let key = PrivateKeyDer::from_pem_slice(KEY).expect("a key");
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
@@ -33,8 +33,11 @@ async fn accept(listener: &Listener) -> std::io::Result<Connection<TlsStream<Tcp
         .with_no_client_auth()
         .with_single_cert(vec![certificate], key)
         .expect("a key for this certificate");
-    let stream = TlsAcceptor::from(Arc::new(config)).accept(listener.accept_raw().await).await?;
-    Ok(Connection::new(stream))
+    TlsAcceptor::from(Arc::new(config))
+}
+
+async fn accept(listener: &Listener) -> std::io::Result<Connection<TlsStream<TcpStream>>> {
+    Ok(Connection::new(acceptor().accept(listener.accept_raw().await).await?))
 }
 
 #[tokio::test]
