@@ -4,6 +4,8 @@
 //! `docs/openapi.json` is a compact form, which `make generate` writes.
 
 mod compact;
+mod integers;
+mod order;
 
 use std::sync::LazyLock;
 
@@ -12,12 +14,15 @@ use serde_json::{Map, Value, json};
 
 pub use compact::compact_text;
 
+use self::order::JsonFirst;
 use crate::operation::entry;
 use crate::routes::operations::OPERATIONS;
 
 /// Returns the document as it is served: JSON with a trailing newline.
 pub fn text() -> &'static str {
-    static TEXT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", document()));
+    static TEXT: LazyLock<String> = LazyLock::new(|| {
+        serde_json::to_string_pretty(&JsonFirst(&document())).expect("it has only strings as keys") + "\n"
+    });
     &TEXT
 }
 
@@ -28,10 +33,13 @@ pub fn document() -> Value {
     for operation in OPERATIONS.iter() {
         for (prefix, id_prefix) in operation.mount.prefixes() {
             let path = format!("{prefix}/{}", operation.path);
-            let entry = operation.entry.render(operation.permission, &path, id_prefix, &mut responses);
+            let mut entry = operation.entry.render(operation.permission, &path, id_prefix, &mut responses);
+            integers::mark_path_parameters(&mut entry);
             paths.entry(path).or_insert_with(|| json!({}))[operation.method.as_str().to_lowercase()] = entry;
         }
     }
+    let mut schemas = schema::components();
+    integers::mark_responses(&mut schemas);
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -68,7 +76,7 @@ pub fn document() -> Value {
         "components": {
             "headers": entry::headers(),
             "responses": responses,
-            "schemas": schema::components(),
+            "schemas": schemas,
             "securitySchemes": {
                 "bearer": { "type": "http", "scheme": "bearer", "description": "An access key or an OIDC token." },
             },
@@ -156,6 +164,35 @@ mod tests {
             Value::Array(items) => items.iter().for_each(|item| collect(item, references)),
             _ => {}
         }
+    }
+
+    #[test]
+    fn json_is_the_first_media_type() {
+        for text in [text(), &compact_text()] {
+            let text: String = text.split_whitespace().collect();
+            assert!(text.contains(r#""content":{"application/json":"#));
+            assert!(!text.contains(r#"},"application/json":"#));
+        }
+    }
+
+    #[test]
+    fn responses_may_gain_fields() {
+        for (name, schema) in schema::components().iter().filter(|(name, _)| !name.ends_with("Input")) {
+            assert!(!schema.to_string().contains(r#""additionalProperties":false"#), "{name}");
+        }
+    }
+
+    #[test]
+    fn integers_that_can_exceed_32_bits_say_so() {
+        let document = document();
+        let format =
+            |name: &str, field: &str| &document["components"]["schemas"][name]["properties"][field]["format"];
+        assert_eq!(format("Limit", "max"), "int64");
+        assert_eq!(format("AppBatch", "batch"), "int64");
+        assert_eq!(format("Job", "priority"), "int32");
+        assert!(format("Problem", "status").is_null());
+        let children = &document["paths"]["/v1/jobQueues/{job_queue}/jobs/{job}/steps/{step}/children"];
+        assert_eq!(children["get"]["parameters"][2]["schema"]["format"], "int64");
     }
 
     #[test]

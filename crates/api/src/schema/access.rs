@@ -118,7 +118,10 @@ fn key_copy() -> Value {
     ];
     let mut may = vec![("expire_time", time()), ("revoke_time", time()), ("rate_limit", rate_limit())];
     may.extend(grant());
-    input(COPY_NAMES, must, may)
+    let mut schema = input(COPY_NAMES, must, may);
+    // It is also a response, which can gain fields. The parser still refuses those that it does not know.
+    schema.as_object_mut().map(|schema| schema.remove("additionalProperties"));
+    schema
 }
 
 fn key_input() -> Value {
@@ -136,6 +139,9 @@ fn key_input() -> Value {
     // These cannot be null, but only one of the first two is required.
     let mut schema = input(KEY_NAMES, vec![("scopes", scopes(1)), role, queues], may);
     schema["required"] = json!([]);
-    schema["oneOf"] = json!([{ "required": ["scopes"] }, { "required": ["role"] }]);
+    // OpenAPI Generator turns the equivalent `oneOf` into Go that does not compile.
+    schema["if"] = json!({ "required": ["role"] });
+    schema["then"] = json!({ "not": { "required": ["scopes"] } });
+    schema["else"] = json!({ "required": ["scopes"] });
     schema
 }

@@ -73,9 +73,12 @@ fn forbid_null_in_optional_fields(object: &mut Schema) {
     }
 }
 
-/// Removes the names of Rust's numeric types, and the line breaks of doc comments.
+/// Removes the names of Rust's numeric types, except the standard `int32`, and the line breaks of doc comments.
 fn hide_rust(schema: &mut Schema) {
-    if schema.get("format").is_some_and(|format| format != "date-time" && format != "uuid") {
+    if schema
+        .get("format")
+        .is_some_and(|format| format != "date-time" && format != "int32" && format != "uuid")
+    {
         schema.remove("format");
     }
     if let Some(Value::String(description)) = schema.get_mut("description") {

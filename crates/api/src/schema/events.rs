@@ -134,7 +134,6 @@ fn cloud_event(is_input: bool) -> Value {
     } else {
         (answer_with(must, may), extension_value())
     };
-    schema["additionalProperties"] = json!(false);
     // A pattern also applies to properties that have their own schema, so it must exclude them.
     let others = known.join("|");
     let pattern = format!("^(?!({others})$)[a-z0-9]{{1,{ATTRIBUTE_NAME_BYTES_MAX}}}$");

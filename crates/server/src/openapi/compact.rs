@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use serde_json::{Map, Value, json};
 
 use super::document;
+use super::order::JsonFirst;
 use crate::operation::Mount;
 
 const NOTE: &str = " This file lists only the paths directly below `/v1` for an environment's operations; \
@@ -77,7 +78,8 @@ fn share<'a>(kind: &str, values: impl Iterator<Item = (String, &'a mut Value)>) 
 /// Indents the top three levels of objects, and writes whatever is deeper on one line.
 fn write(value: &Value, depth: usize, text: &mut String) {
     let Some(members) = value.as_object().filter(|members| depth < 3 && !members.is_empty()) else {
-        return text.push_str(&value.to_string());
+        return text
+            .push_str(&serde_json::to_string(&JsonFirst(value)).expect("it has only strings as keys"));
     };
     let indent = "  ".repeat(depth);
     for (index, (name, member)) in members.iter().enumerate() {
