@@ -6,6 +6,8 @@ export default typescript.config(
   { ignores: ['dist', 'wire-generator/dist'] },
   js.configs.recommended,
   { languageOptions: { globals: globals.nodeBuiltin } },
+  // Linted from the repository's root. Its types need a large install, so scripts/soak/workflow checks them.
+  { files: ['examples/workflow/**/*.ts'], extends: [typescript.configs.recommended] },
   {
     files: ['src/**/*.ts'],
     extends: [typescript.configs.recommendedTypeChecked],

@@ -1,0 +1,28 @@
+// Gives the test the parts of Workflow's API that the example's routes leave out.
+
+import { randomBytes } from 'node:crypto'
+import { defineHandler } from 'nitro'
+import { resumeHook, start } from 'workflow/api'
+import { getWorld, healthCheck } from 'workflow/runtime'
+
+import { echo, hooked, nap, parallel, race, steps } from '../../workflows/probes.js'
+
+const WORKFLOWS = { hooked, nap, parallel, race, steps }
+const ACTIONS = {
+  start: async (name, ...args) => (await start(WORKFLOWS[name], args)).runId,
+  resume: async (token, value) => (await resumeHook(token, value)).runId,
+  health: async () => healthCheck(await getWorld(), 'workflow', { timeout: 120_000 }),
+  async echoBytes(size) {
+    const bytes = new Uint8Array(randomBytes(size))
+    const run = await start(echo, [bytes])
+    return Buffer.compare(await run.returnValue, bytes) === 0
+  }
+}
+
+export default defineHandler(async ({ req }) => {
+  const [action, ...args] = await req.json()
+  return ACTIONS[action](...args).then(
+    (value) => ({ value }),
+    (error) => ({ error: error.message })
+  )
+})

@@ -1,0 +1,261 @@
+// Tests examples/workflow and its guide. scripts/soak/workflow starts this file.
+
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, describe, test } from 'node:test'
+import pg from 'pg'
+
+import { startMock } from '../../support/mock.mjs'
+import { blocks } from '../../support/page.mjs'
+import { freePort, query, startPostgres } from '../../support/postgres.mjs'
+import { repository } from '../../support/server.mjs'
+import { eventually } from '../../support/wait.mjs'
+import { build, deploy, example, project, shell, startServices, tryIt } from './deployment.mjs'
+
+const guide = readFileSync(join(repository, 'docs/guides/run-vercel-workflows.md'), 'utf8').replace(/^ {3}/gm, '')
+const { dependencies } = JSON.parse(readFileSync(join(example, 'package.json'), 'utf8'))
+const HEARTBEAT_MS = 10_000
+const STEPS = ['first', 'second', 'third']
+
+let postgres
+before(async () => {
+  await build()
+  postgres = await startPostgres()
+})
+after(() => postgres?.stop())
+
+const completed = (result) => ({ status: 'completed', result })
+const jobsOf = ({ queue }, filter) => Array.fromAsync(queue.findJobs(filter))
+const retriesOf = async (app) => (await jobsOf(app)).reduce((sum, job) => sum + job.retryCount, 0)
+const untilIdle = (app) =>
+  eventually('no job is due', async () => (await jobsOf(app, { states: ['ready', 'active'] })).length === 0)
+
+/** Returns a `respond` that holds the first visit of a step until `release` is called. */
+function hold(step) {
+  const { promise, resolve } = Promise.withResolvers()
+  return { respond: ({ name, count }) => (name === step && count === 1 ? promise : undefined), release: resolve }
+}
+
+/** Waits until a run has nothing left but the job that ends its sleep. */
+async function untilAsleep(app) {
+  await app.replicaIn('first')
+  await eventually('the run sleeps', async () => (await jobsOf(app, { states: ['deferred'] })).length > 0)
+  await untilIdle(app)
+}
+
+/** Makes every insert of an event of this type wait, until `unblock` is called. */
+async function blockEvents(t, { databaseUrl }, type) {
+  const client = new pg.Client(databaseUrl)
+  await client.connect()
+  t.after(() => client.end())
+  await client.query(`
+    select pg_advisory_lock(1, 1);
+    create function block() returns trigger language plpgsql
+      as 'begin perform pg_advisory_xact_lock_shared(1, 1); return new; end';
+    create trigger block before insert on workflow.workflow_events
+      for each row when (new.type = '${type}') execute function block()`)
+  const waiters = `select pid, application_name from pg_stat_activity
+    where datname = current_database() and wait_event = 'advisory' and query like 'insert%'`
+  return {
+    waiter: () => eventually(`${type} is inserted`, async () => (await client.query(waiters)).rows[0]),
+    unblock: () => client.query('select pg_advisory_unlock(1, 1)')
+  }
+}
+
+test('the example type-checks, and the guide shows its code and versions', async () => {
+  await shell('npm run check')
+  for (const block of blocks(guide, 'ts')) {
+    const [, file, code] = /^\/\/ (.*?)\n(.*)/s.exec(block)
+    assert.ok(readFileSync(join(example, file), 'utf8').includes(code), `${file} differs from the guide`)
+  }
+  for (const name of ['workflow', '@workflow/world-postgres']) {
+    assert.ok(guide.replaceAll('\n', ' ').includes(`\`${name}\` ${dependencies[name]}`), name)
+  }
+})
+
+test("the world passes Workflow's conformance suite", async (t) => {
+  const services = await startServices(t, postgres)
+  await shell('npm test -- --reporter=default --reporter=json --outputFile=report.json', services.env)
+  const { numPassedTests, numTotalTests } = JSON.parse(readFileSync(join(project, 'report.json'), 'utf8'))
+  assert.deepEqual([numPassedTests, numTotalTests], [12, 12])
+  assert.ok((await jobsOf(services)).length >= numTotalTests)
+  console.log(`soak: workflow ${dependencies.workflow} on Node ${process.version}, ${numPassedTests} conformance cases`)
+})
+
+describe('with two replicas', { concurrency: 3 }, () => {
+  test("the README's run completes on the second replica", async (t) => {
+    const app = await deploy(t, postgres)
+    const [first, second] = app.replicas
+    const script = tryIt.replace(':3000/', `:${first.port}/`).replace(':3001/', `:${second.port}/`)
+    const [run, runId] = (await shell(`${script}echo; echo $RUN`)).split('\n')
+    assert.ok(JSON.parse(run).status)
+    await first.stop('SIGKILL')
+    assert.deepEqual(await app.outcomeOf(runId), completed('onboarded ada@example.com'))
+  })
+
+  test('a run survives SIGKILL in a step, and repeats only that step', async (t) => {
+    const app = await deploy(t, postgres, hold('second'))
+    const runId = await app.call('start', 'steps')
+    await (await app.replicaIn('second')).stop('SIGKILL')
+    const killedAt = performance.now()
+    assert.deepEqual(await app.outcomeOf(runId), completed(STEPS))
+    assert.deepEqual(app.visited(), ['first', 'second', 'second', 'third'])
+    console.log(`soak: a run completed ${Math.round((performance.now() - killedAt) / 1000)} s after SIGKILL in a step`)
+  })
+
+  test('a run survives SIGKILL in parallel steps', async (t) => {
+    const names = [...'abcdefgh']
+    const app = await deploy(t, postgres, hold('h'))
+    const runId = await app.call('start', 'parallel', names)
+    await (await app.replicaIn('h')).stop('SIGKILL')
+    assert.deepEqual(await app.outcomeOf(runId), completed(names))
+  })
+
+  test('a sleep that ends while every replica is dead continues on a new one', async (t) => {
+    const app = await deploy(t, postgres)
+    const runId = await app.call('start', 'nap', '10s')
+    await app.replicaIn('first')
+    await eventually('the sleep is enqueued', async () => (await jobsOf(app)).length > 1)
+    await Promise.all(app.replicas.map((replica) => replica.stop('SIGKILL')))
+    await eventually('the sleep ends', async () => (await jobsOf(app, { states: ['deferred'] })).length === 0)
+    await app.addReplica()
+    assert.deepEqual(await app.outcomeOf(runId), completed(['first', 'second']))
+  })
+
+  for (const [type, workflow, argument, result] of [
+    ['step_created', 'parallel', [...'abcde'], [...'abcde']],
+    ['step_completed', 'nap', '1s', ['first', 'second']],
+    ['wait_created', 'nap', '1s', ['first', 'second']],
+    ['wait_completed', 'nap', '1s', ['first', 'second']]
+  ]) {
+    test(`a run survives SIGKILL just before ${type} is logged`, async (t) => {
+      const app = await deploy(t, postgres)
+      const events = await blockEvents(t, app, type)
+      const runId = await app.call('start', workflow, argument)
+      const { application_name: name } = await events.waiter()
+      await app.replicas.find(({ port }) => name === `replica ${port}`).stop('SIGKILL')
+      // PostgreSQL would otherwise finish the statement that it has received.
+      const terminate = 'select pg_terminate_backend(pid, 60000) from pg_stat_activity where application_name = $1'
+      await query(app.databaseUrl, terminate, [name])
+      await events.unblock()
+      assert.deepEqual(await app.outcomeOf(runId), completed(result))
+    })
+  }
+
+  test("a run survives SIGKILL of Millpond's server, and repeats no step", async (t) => {
+    const step = hold('first')
+    const app = await deploy(t, postgres, step)
+    const runId = await app.call('start', 'nap', '1s')
+    await app.replicaIn('first')
+    await app.server.stop('SIGKILL')
+    step.release()
+    const sleeps = () => query(app.databaseUrl, 'select from workflow.workflow_waits')
+    await eventually('the run needs to enqueue its sleep', async () => (await sleeps()).length > 0)
+    await app.server.restart()
+    assert.deepEqual(await app.outcomeOf(runId), completed(['first', 'second']))
+    assert.deepEqual(app.visited(), ['first', 'second'])
+  })
+
+  test('a step that blocks the event loop for longer than the lease runs once', async (t) => {
+    const respond = ({ name }) => (name === 'second' ? { blockMs: 2.5 * HEARTBEAT_MS } : undefined)
+    const app = await deploy(t, postgres, { respond })
+    const runId = await app.call('start', 'steps')
+    await app.replicaIn('third')
+    assert.deepEqual(await app.outcomeOf(runId), completed(STEPS))
+    assert.deepEqual([app.visited(), await retriesOf(app)], [STEPS, 0])
+  })
+
+  test('a failing step is retried up to its limit, without using attempts of its job', async (t) => {
+    const respond = ({ name, count }) => (name === 'broken' || count < 4 ? { error: 'busy' } : undefined)
+    const app = await deploy(t, postgres, { respond })
+    assert.deepEqual(await app.outcomeOf(await app.call('start', 'parallel', ['flaky'])), completed(['flaky']))
+    assert.deepEqual(await app.outcomeOf(await app.call('start', 'parallel', ['broken'])), { status: 'failed' })
+    assert.deepEqual(app.visited(), [...Array(4).fill('flaky'), ...Array(4).fill('broken')])
+    assert.equal(await retriesOf(app), 0)
+  })
+
+  test('after SIGTERM, a replica finishes its step', async (t) => {
+    const step = hold('second')
+    const app = await deploy(t, postgres, step)
+    const runId = await app.call('start', 'steps')
+    const replica = await app.replicaIn('second')
+    const exited = replica.stop('SIGTERM')
+    await eventually('the replica is stopping', () => replica.output().includes('Stopping server'))
+    step.release()
+    assert.deepEqual(await exited, [0, null])
+    assert.deepEqual(await app.outcomeOf(runId), completed(STEPS))
+    assert.deepEqual([app.visited(), await retriesOf(app)], [STEPS, 0])
+  })
+
+  test('a step that outlasts the shutdown moves to the other replica, and earlier steps do not repeat', async (t) => {
+    const app = await deploy(t, postgres, hold('second'))
+    const runId = await app.call('start', 'steps')
+    assert.deepEqual(await (await app.replicaIn('second')).stop('SIGTERM'), [0, null])
+    assert.deepEqual(await app.outcomeOf(runId), completed(STEPS))
+    assert.deepEqual([app.visited(), await retriesOf(app)], [['first', 'second', 'second', 'third'], 0])
+  })
+
+  test('hooks, races, health checks and binary arguments work', async (t) => {
+    const app = await deploy(t, postgres, hold('slow'))
+    const runId = await app.call('start', 'hooked', 'token')
+    await eventually('the hook is resumed', () => app.call('resume', 'token', 'approved').catch(() => false))
+    assert.deepEqual(await app.outcomeOf(runId), completed('approved'))
+    assert.deepEqual(await app.outcomeOf(await app.call('start', 'race')), completed('timeout'))
+    assert.equal((await app.call('health')).healthy, true)
+    assert.equal(await app.call('echoBytes', 2.75 * 2 ** 20), true)
+    await assert.rejects(app.call('echoBytes', 3.25 * 2 ** 20), /4194304|4 MiB/)
+  })
+
+  test('concurrent runs execute each step once', async (t) => {
+    const app = await deploy(t, postgres)
+    const runs = Array.from({ length: 40 }, (_, run) => [...'abcde'].map((step) => step + run))
+    const runIds = await Promise.all(runs.map((names) => app.call('start', 'parallel', names)))
+    for (const [index, runId] of runIds.entries()) assert.deepEqual(await app.outcomeOf(runId), completed(runs[index]))
+    assert.deepEqual(app.visited().sort(), runs.flat().sort())
+  })
+
+  test('a starting replica enqueues nothing, and requeue.ts enqueues a sleep only if its job is missing', async (t) => {
+    const app = await deploy(t, postgres, { replicaCount: 1 })
+    await app.call('start', 'nap', '1h')
+    await untilAsleep(app)
+    await app.addReplica()
+    assert.equal((await jobsOf(app)).length, 2)
+
+    const [requeue] = blocks(guide, 'sh')
+    for (const step of ['with its job', 'without it']) {
+      await shell(requeue, app.env)
+      await untilIdle(app)
+      const sleeps = await jobsOf(app, { states: ['deferred'] })
+      assert.equal(sleeps.length, 1, step)
+      await app.queue.deleteJobs([sleeps[0].id])
+    }
+    assert.deepEqual(app.visited(), ['first'])
+  })
+
+  test('a route that is not listening uses no attempt, and one that fails is retried', async (t) => {
+    const app = await deploy(t, postgres, { replicaCount: 0 })
+    const early = await app.addReplica({ WORKFLOW_LOCAL_BASE_URL: `http://127.0.0.1:${await freePort()}` })
+    const runId = await app.call('start', 'steps')
+    await eventually('two deliveries are refused', () => early.output().split('Nothing listens').length > 2)
+    await early.stop('SIGTERM')
+    assert.equal(await retriesOf(app), 0)
+
+    const route = await startMock(t, (_, response) => void response.writeHead(500).end('broken'))
+    const failing = await app.addReplica({ WORKFLOW_LOCAL_BASE_URL: route.url })
+    await eventually('the job is retried', () => route.requests.length > 1)
+    await failing.stop('SIGTERM')
+    await app.addReplica()
+    assert.deepEqual(await app.outcomeOf(runId), completed(STEPS))
+  })
+
+  test('a run whose deliveries are used up fails instead of staying stuck', async (t) => {
+    const app = await deploy(t, postgres, { ...hold('first'), replicaCount: 0 })
+    const limit = { WORKFLOW_MAX_QUEUE_DELIVERIES: '2' }
+    await app.addReplica(limit)
+    await app.addReplica(limit)
+    const runId = await app.call('start', 'steps')
+    await (await app.replicaIn('first')).stop('SIGKILL')
+    assert.deepEqual(await app.outcomeOf(runId), { status: 'failed' })
+  })
+})
