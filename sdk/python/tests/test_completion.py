@@ -22,7 +22,7 @@ def charges(database):
 
 
 @pytest.mark.parametrize("commits", [True, False])
-def test_the_transaction_decides_however_the_task_ends(local, drain, database, commits):
+def test_the_transaction_decides_however_the_task_ends(local, drain, database, logged, commits):
     errors = {"fail": OSError(), "terminal": TerminalError(), "snooze": SnoozeError(3600)}
     outputs = []
     local.on("completed", lambda event: outputs.append(event.output))
@@ -47,6 +47,7 @@ def test_the_transaction_decides_however_the_task_ends(local, drain, database, c
     else:
         assert [handle.get().state for handle in handles] == ["completed", "created", "retry", "failed", "created"]
         assert outputs == ["returned"]
+    assert sum("is ignored" in line for line in logged()) == commits
     assert charges(database) == 5 * commits
 
 

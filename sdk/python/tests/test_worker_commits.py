@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import runpy
 import signal
 from pathlib import Path
@@ -86,6 +87,26 @@ def test_a_return_without_a_commit_is_reported(tasks, worker):
     send(tasks, None, "close")
     process = worker("--drain")
     assert process.wait(WAIT) == 0 and "did not commit" in process.output()
+
+
+def test_a_result_is_reported_as_ignored_only_after_a_commit(tasks, worker):
+    extend_tasks("""
+        app._client.hooks.listeners.clear()
+
+        def end_with(method):
+            with psycopg.connect(os.environ["STORE"]) as connection:
+                current_job().complete(connection=connection, output="committed")
+                getattr(connection, method)()
+            return "returned"
+
+        for name in ("kept", "dropped"):
+            app.task(name=f"tasks.{name}")(end_with)
+    """)
+    handles = [send(tasks, "rollback", "kept"), send(tasks, "commit", "dropped")]
+    process = worker("--drain")
+    assert process.wait(WAIT) == 0
+    assert [handle.result(0) for handle in handles] == ["returned", "committed"]
+    assert re.findall("the return value of (.*) is ignored", process.output()) == ["tasks.dropped"]
 
 
 def test_it_does_on_a_test_server(tasks, database):

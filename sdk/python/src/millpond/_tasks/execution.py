@@ -102,6 +102,8 @@ class Execution:
         self.error: BaseException | None = None
         self.unknown_task: str | None = None
         """Why the job's task was not found, if it was not."""
+        self.has_other_result = False
+        """Whether the task has returned a value other than the output of its `complete()`, which a commit ignores."""
         self.interruptible: AbstractContextManager[object] = nullcontext()
         """Entered while a `def` runs its own code."""
         self._client = registry.client
@@ -151,6 +153,7 @@ class Execution:
 
     def adopt_commit(self) -> None:
         """Notes that the task's own transaction has completed the job, however the task then ended."""
+        self._warn_of_other_result()
         _drop_tracebacks(self.error)
         self.error = None
         self._result = self.context._completion and self.context._completion.result
@@ -192,21 +195,26 @@ class Execution:
             # It may have returned early because it was asked to.
             self.settlement = RELEASE
             return
-        if (completion := self.context._completion) and is_in_transaction(completion.driver):
+        completion = self.context._completion
+        self.has_other_result = completion is not None and completion.ignores(result, self.rules)
+        if completion and is_in_transaction(completion.driver):
             self.error = NotCommittedError("commit the transaction of complete() before the task returns")
             self.settlement = Settlement("fail", {"output": stored_error(self.error)})
             return
-        if completion and completion.ignores(result, self.rules):
-            warn_once(
-                f"the return value of {self.context.task or self.context.queue} is ignored once its complete() has "
-                "committed; to store it, call complete(connection=..., output=...)"
-            )
         if completion and completion.is_simulated:
+            self._warn_of_other_result()
             result = completion.result
             output = completion.fields["output"]
         else:
             output = self.rules.output(result, self._client.coder)
         self._result, self.settlement = result, Settlement("complete", {} if output is None else {"output": output})
+
+    def _warn_of_other_result(self) -> None:
+        if self.has_other_result:
+            warn_once(
+                f"the return value of {self.context.task or self.context.queue} is ignored, because its complete() had "
+                "committed; to store it, call complete(connection=..., output=...)"
+            )
 
     def _fail(self, error: BaseException) -> None:
         self.error = error

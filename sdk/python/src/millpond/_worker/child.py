@@ -312,7 +312,9 @@ class Child:
         """Frees the attempt or keeps it for its listeners, and returns the message about its end."""
         listeners = self._registry.client.hooks.listeners
         events = EVENTS_OF[attempt.settlement.verb] + (EVENTS_OF["complete"] if attempt.may_commit else ())
-        if has_listeners := any(map(listeners.get, events)) or attempt.context._on_stored is not None:
+        # Only the event shows whether a commit has overridden the result.
+        needs_event = attempt.has_other_result or attempt.context._on_stored is not None
+        if has_listeners := needs_event or any(map(listeners.get, events)):
             self._listening[attempt.number] = attempt
         else:
             self._free(attempt)
