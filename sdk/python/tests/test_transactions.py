@@ -228,3 +228,11 @@ def test_under_repeatable_read_a_new_queue_needs_only_to_precede_the_callers_fir
         connection.commit()
         handle = late.send(3, connection=connection)
     assert (len(list(batch.members())), handle.get().data) == (1, 3)
+
+
+def test_a_snapshot_that_is_too_old_is_explained_on_sqlalchemy_too(tasks, database):
+    tasks.echo.enqueue(1)
+    with engine(database).connect().execution_options(isolation_level="REPEATABLE READ") as connection:
+        connection.execute(sqlalchemy.text("select 1"))
+        with pytest.raises(MillpondError, match="repeatable read transaction that began before the queue late"):
+            tasks.app.job_queue("late").send(connection=connection)

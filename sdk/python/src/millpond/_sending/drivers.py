@@ -132,8 +132,4 @@ def _outcome(rows: list[Any], driver: Any) -> Outcome:
 
 def _only_column(row: Any) -> str:
     """Returns a row's only column, whichever row factory the application has set."""
-    if isinstance(row, Mapping):
-        return str(next(iter(row.values())))
-    if isinstance(row, tuple | list):
-        return str(row[0])
-    return str(getattr(row, "id", row))
+    return str(next(iter(row.values())) if isinstance(row, Mapping) else row[0])
