@@ -187,9 +187,10 @@ def test_a_burst_that_overfills_the_buffer_warns_of_the_limit_that_viewers_see(s
 
 
 @pytest.mark.parametrize(
-    ("kind", "seconds", "tries"), [("progress", 0, 8), ("progress", 4, 2), ("progress", 5, 2), ("chunk", 5, 8)]
+    ("kinds", "seconds", "tries"),
+    [(["progress"], 0, 8), (["progress"], 5, 2), (["chunk"], 5, 8), (["progress", "chunk"], 5, 8)],
 )
-def test_slow_reports_delay_a_settlement_for_fewer_tries_unless_they_have_chunks(kind, seconds, tries, monkeypatch):
+def test_slow_reports_delay_a_settlement_for_fewer_tries_unless_they_have_chunks(kinds, seconds, tries, monkeypatch):
     reports = []
     monkeypatch.setattr("millpond._clock._CLOCK", (lambda: seconds * len(reports),))
 
@@ -206,8 +207,9 @@ def test_slow_reports_delay_a_settlement_for_fewer_tries_unless_they_have_chunks
 
     async def main():
         reporter = Reporter(SimpleNamespace(spawn=asyncio.ensure_future, persist=persist, post=post), "q", {"id": "a"})
-        reporter.add(kind, {"data": "lost"})
-        await reporter.flush()
+        for kind in kinds:
+            reporter.add(kind, {"data": "lost"})
+            await reporter.flush()
 
     asyncio.run(main())
     assert len(reports) == tries

@@ -20,9 +20,9 @@ _CHUNK_INTERVAL = 0.05
 _LINES_MAX = 1000
 # How often the last report may fail while the server accepts a heartbeat.
 _LONE_FAILURES_MAX = 8
-# A slow try without chunks counts as several, because progress and logs are not worth a long wait for the result.
+# How many of those failures may be slow if it has no chunks. Progress and logs are not worth a long wait for the result.
+_SLOW_FAILURES_MAX = 2
 _SLOW_TRY = 1.0
-_SLOW_TRY_WEIGHT = 4
 _CHARACTERS_MAX = 64 << 10
 
 
@@ -41,6 +41,7 @@ class Reporter:
         self._number = 0
         self._refused = False
         self._lone_failures = 0
+        self._slow_failures = 0
         self._flush_count = 0
         self._ending = asyncio.Event()
         self._urgent = asyncio.Event()
@@ -158,13 +159,13 @@ class Reporter:
             # A full store refuses reports but accepts the settlement, which waits for this.
             is_patient = "chunks" in body or error.code == "unexpected_response"
             may_pass = is_worker_outage(error) if is_patient else is_transient(error)
-            is_slow = now() - started >= _SLOW_TRY
-            weight = _SLOW_TRY_WEIGHT if is_slow and "chunks" not in body else 1
-            if may_pass and not await self._delays_settlement(weight):
+            is_too_slow = "chunks" not in body and now() - started >= _SLOW_TRY
+            if may_pass and not await self._delays_settlement(is_too_slow=is_too_slow):
                 raise
             return error
         self._refused = False
         self._lone_failures = 0
+        self._slow_failures = 0
         if reply.get("stream_full") and self._takes_chunks:
             self._takes_chunks = False
             logger.warning("the stream of job %s is full, so its further chunks are dropped", self._fence["id"])
@@ -173,7 +174,7 @@ class Reporter:
     def _warn_of_gap(self, reason: str) -> None:
         warn_once(f"dropped chunks of job {self._fence['id']}: {reason}")
 
-    async def _delays_settlement(self, weight: int) -> bool:
+    async def _delays_settlement(self, *, is_too_slow: bool) -> bool:
         """Returns whether a report keeps failing although the settlement, which waits for it, could be stored."""
         if not self._ending.is_set():
             return False
@@ -182,7 +183,11 @@ class Reporter:
         except MillpondError as error:
             if is_worker_outage(error):
                 return False
-        self._lone_failures += weight
+        self._lone_failures += 1
+        if is_too_slow:
+            self._slow_failures += 1
+            if self._slow_failures >= _SLOW_FAILURES_MAX:
+                return True
         return self._lone_failures >= _LONE_FAILURES_MAX
 
 
