@@ -248,13 +248,14 @@ def test_another_store_can_wait_for_the_commit(run):
     job = backend.prepare(echo, 1)
     with transaction.atomic():
         transaction.on_commit(lambda: backend.app.send_batch([job], final=job))
-        backend.app.enqueue_all([job])
+        backend.app.enqueue_all([])
         flow = backend.app.flow()
         flow.add("only", job)
         flow.enqueue()
+        backend.app.enqueue_all([job])
     """
     output = run(ROLLBACK + script, data_dir="data", enqueue_on_commit=True)
-    assert re.findall("(.*) was sent at once.*on_commit", output) == ["a list of jobs", "a flow"]
+    assert re.findall("(.*) was sent at once.*on_commit", output) == ["a flow", "a list of jobs"]
 
 
 def test_a_transaction_on_a_copy_of_the_servers_database_is_refused(run, on_postgres, postgres, database, request):

@@ -389,7 +389,9 @@ class Millpond:
         self, jobs: Iterable[PreparedJob[R]], *, connection: object = None, request_timeout: Duration | None = None
     ) -> list[JobHandle[R]]:
         """Sends any number of jobs in order. Each request is atomic, and an error has the `sent_count` before it."""
-        self._client.note_send("a list of jobs", connection)
+        jobs = list(jobs)
+        if jobs:
+            self._client.note_send("a list of jobs", connection)
         return run(Sender(self._client, connection, request_timeout).send(jobs))
 
     async def aenqueue_all(
