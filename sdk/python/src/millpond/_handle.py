@@ -36,7 +36,7 @@ _POLL_INTERVAL_MAX = 8.0
 # How the workers of both SDKs begin the log line of a job that they leave to another.
 _POSTPONEMENTS = ("a worker refused this input", "a worker lacks this task")
 _MERGE_REASONS = ("debounced", "superseded")
-_REFUSAL_KEYS = {"duplicate_key": "dedup_key", "policy": "singleton_key", "throttled": "singleton_key"}
+REFUSAL_KEYS = {"duplicate_key": "dedup_key", "policy": "singleton_key", "throttled": "singleton_key"}
 
 worker_is_importing = ContextVar("worker_is_importing", default=False)
 
@@ -305,7 +305,7 @@ def _existing_id(job: Wire) -> str | None:
     if (
         job["state"] == "cancelled"
         and isinstance(output, dict)
-        and output.get("reason") in (*_MERGE_REASONS, *_REFUSAL_KEYS)
+        and output.get("reason") in (*_MERGE_REASONS, *REFUSAL_KEYS)
     ):
         return output.get("existing_id")
     return None
@@ -316,7 +316,7 @@ def _is_bystander(job: Wire, existing: Wire) -> bool:
     reason = job["output"]["reason"]
     if reason == "throttled" and "throttle_time" not in job:
         return True
-    return reason in _REFUSAL_KEYS and job.get(_REFUSAL_KEYS[reason]) != existing.get(_REFUSAL_KEYS[reason])
+    return reason in REFUSAL_KEYS and job.get(REFUSAL_KEYS[reason]) != existing.get(REFUSAL_KEYS[reason])
 
 
 def _output(job: Wire) -> Any:

@@ -13,7 +13,7 @@ from ._client import Client
 from ._clock import now
 from ._declarations import LINKS, linked_queues
 from ._errors import MillpondError, invalid_field, seconds
-from ._handle import JobHandle
+from ._handle import REFUSAL_KEYS, JobHandle
 from ._http.connection import JOBS_PER_REQUEST, PROBE_INTERVAL
 from ._integrations import tracing
 from ._middleware import around_send
@@ -30,7 +30,6 @@ R_co = TypeVar("R_co", covariant=True)
 
 # Half of the server's limit, which leaves 8 KiB for the trace context of each job.
 REQUEST_BYTES_MAX = 8 << 20
-_REFUSING_KEYS = {"duplicate_key": "dedup_key", "throttled": "singleton_key", "policy": "singleton_key"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +154,7 @@ class Sender:
             response = yield from self.post(path, lambda traced: {"jobs": traced}, jobs, carrier, queues)
         results = list(zip(prepared, response["results"], strict=True))
         for job, result in results:
-            option = _REFUSING_KEYS.get(result.get("reason"))
+            option = REFUSAL_KEYS.get(result.get("reason"))
             has_key = option == "dedup_key" or job.fields.get("singleton_key")
             if job._task and option and has_key and (existing := result.get("existing_id")):
                 yield from self.client.shared_keys.note_refusal(
