@@ -6,6 +6,7 @@ import { Millpond, newJobId } from 'millpond'
 import pg from 'pg'
 
 import { startPostgres } from './support/postgres.mjs'
+import { startProxy } from './support/proxy.mjs'
 import { startServer } from './support/server.mjs'
 import { eventually } from './support/wait.mjs'
 
@@ -57,6 +58,18 @@ for (const [reason, options, declared] of [
     assert.equal((await handle.get()).state, 'cancelled')
   })
 }
+
+test('a singletonKey without an effect is reported without a further request', async (t) => {
+  const proxy = await startProxy(t, server.url)
+  const warned = []
+  const own = new Millpond({ url: proxy.url, onWarning: (_, { type }) => warned.push(type) })
+  t.after(() => own.close())
+  const task = own.task('lone')
+  await transact(() => task.enqueue(1, { db }))
+  const count = proxy.requests.length
+  await transact(() => task.enqueue(2, { singletonKey: 'k', db }))
+  assert.deepEqual([warned, proxy.requests.length], [['singleton_key'], count])
+})
 
 test('a handle follows a chain of a debounced and a superseded job', async () => {
   const task = app.task('chain')

@@ -9,6 +9,7 @@ import { z } from 'zod'
 
 import { Fetcher } from '../dist/worker/fetcher.js'
 import { collect, useClient } from './support/client.mjs'
+import { startProxy } from './support/proxy.mjs'
 import { temporaryDirectory } from './support/server.mjs'
 import { eventually } from './support/wait.mjs'
 
@@ -43,6 +44,27 @@ test('the call after a failed connect tries again', async (t) => {
   process.env.MILLPOND_API_KEY = 'not a key'
   await assert.rejects(task.enqueue(), { field: 'apiKey' }).finally(() => delete process.env.MILLPOND_API_KEY)
   assert.equal((await task.enqueue()).created, true)
+})
+
+test('a singletonKey without an effect is reported once per task, for one request', async (t) => {
+  const proxy = await startProxy(t, fixture.server.url)
+  const warned = []
+  const app = newApp(t, { url: proxy.url, onWarning: (_, { type, queue }) => warned.push([type, queue]) })
+  const [single, bulk, strict] = ['lone-single', 'lone-bulk', 'lone-strict'].map((name) => app.task(name))
+  const key = { singletonKey: 'k' }
+  await newApp(t).jobQueue(strict.name).create({ policy: 'exclusive' })
+  await strict.enqueue(1, key)
+  await single.enqueue(1, { ...key, throttleMs: 60_000 })
+  await single.enqueue(1, { ...key, debounceDelayMs: 0 })
+  assert.deepEqual(warned, [])
+
+  await single.enqueue(1, key)
+  await app.enqueueAll([single.prepare(2, key), bulk.prepare(1), bulk.prepare(2, key)])
+  assert.deepEqual(warned, [
+    ['singleton_key', single.name],
+    ['singleton_key', bulk.name]
+  ])
+  assert.equal(proxy.requests.filter(({ url }) => url.endsWith(`/jobQueues/${single.name}`)).length, 1)
 })
 
 test('a wrong option or name throws at once', async (t) => {

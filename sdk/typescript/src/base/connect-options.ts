@@ -53,8 +53,8 @@ export interface ConnectOptions {
   ignoresRounding?: boolean
   /**
    * Called when the attached server or the heartbeat thread crashes or cannot be started, when `MILLPOND_URL` overrides
-   * an option, when a purge or a batch skips jobs, when a task's declared option does not apply, and when a large
-   * integer is rounded. Default: a process warning.
+   * an option, when a purge or a batch skips jobs, when a task's declared option or `singletonKey` does not apply, and
+   * when a large integer is rounded. Default: a process warning.
    *
    * A rounded integer is reported once per queue and field, for up to 100 fields. Passing `MILLPOND_URL` as `url`
    * avoids its warning.

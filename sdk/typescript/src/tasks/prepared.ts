@@ -39,15 +39,13 @@ export async function enqueueAll(
   const handles: JobHandle[] = []
   for (const run of runs) {
     const { task } = run[0] as PreparedJob
-    const send = () =>
-      task.queue.sendAll(
-        run.map(({ job }) => job),
-        options
-      )
+    const fields = run.map(({ job }) => job)
+    const send = () => task.queue.sendAll(fields, options)
     const results = await registry.queues.sendTo<Sent[]>(queuesOf(run), send).catch((error: unknown) => {
       throw handles.length > 0 && error instanceof MillpondError ? afterSending(handles.length, error) : error
     })
     for (const result of results) handles.push(task.handle(result))
+    await registry.loneKeys.noteSent(task.name, fields, options.db)
   }
   return handles
 }

@@ -7,6 +7,7 @@ import type { Session } from '../worker/session.js'
 import type { Worker } from '../worker/worker.js'
 import type { Limit } from './limit.js'
 import type { TaskOptions } from './options.js'
+import { LoneKeys } from './lone-keys.js'
 import { TaskQueues } from './queues.js'
 import { Task, type TaskHandler } from './task.js'
 
@@ -14,6 +15,7 @@ export class Registry {
   readonly session: Session
   readonly tasks = new Map<string, Task<never>>()
   readonly queues: TaskQueues
+  readonly loneKeys: LoneKeys
   readonly running = new Set<
     { tasks: readonly Task<never>[]; coversAll: boolean; timeoutMs: number } & Pick<Worker, 'stop'>
   >()
@@ -25,6 +27,7 @@ export class Registry {
   constructor(session: Session) {
     this.session = session
     this.queues = new TaskQueues(session, this.tasks)
+    this.loneKeys = new LoneKeys(session.connection)
   }
 
   get postponesRefusedInput(): boolean {

@@ -147,7 +147,10 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
       const { data, cost } = job
       const options = cost === undefined ? declared : { ...declared, cost }
       const queues = [this.name, ...linkedQueues(options)]
-      return this.handle(await this.registry.queues.sendTo<Sent>(queues, () => this.queue.send(data, options)))
+      const sent = await this.registry.queues.sendTo<Sent>(queues, () => this.queue.send(data, options))
+      const noting = this.registry.loneKeys.noteSent(this.name, [options], given?.db)
+      if (noting) await noting
+      return this.handle(sent)
     })
   }
 

@@ -1,7 +1,15 @@
 /** The inputs and the status of a batch. */
 
-import type { InTransaction } from '../../transactions/index.js'
-import type { JobAddress, JobState, MemberCounts, NewJob, ParentFailure, RefusalReason } from '../../wire/types.js'
+import type { Db, InTransaction } from '../../transactions/index.js'
+import type {
+  JobAddress,
+  JobState,
+  MemberCounts,
+  NewJob,
+  ParentFailure,
+  RefusalReason,
+  SendOptions
+} from '../../wire/types.js'
 import type { Session } from '../../worker/session.js'
 
 /** @internal What a task needs from its client in order to send. */
@@ -11,6 +19,9 @@ export interface TaskSender {
   readonly queues: {
     sendTo<Result>(names: string[], send: () => Promise<Result>): Promise<Result>
     excessCost(task: string): number | undefined
+  }
+  readonly loneKeys: {
+    noteSent(queue: string, jobs: readonly SendOptions[], db: Db | undefined): Promise<void> | undefined
   }
   sending<Result>(send: () => Promise<Result>): Promise<Result>
 }
