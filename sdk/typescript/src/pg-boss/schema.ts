@@ -3,12 +3,14 @@
  * `start()` warns; it never fails.
  */
 
-import { messageOf } from '../base/errors.js'
+import { isObject, messageOf } from '../base/errors.js'
 import { warnOfOldTables } from './old-tables.js'
 import { listQueues } from './queues.js'
 import type { Session } from './session.js'
 import { resolveSchema } from './validation/config.js'
 import { Views, type Contents } from './views.js'
+
+const UNDEFINED_FUNCTION = '42883'
 
 export async function prepareSchema(session: Session): Promise<void> {
   const { db, config } = session.host
@@ -65,6 +67,7 @@ async function provideQueueStats(views: Views): Promise<string | undefined> {
   } catch (error) {
     // Another process may have just created it.
     if ((await views.inspect()).hasQueueStats) return undefined
+    if (isObject(error) && error.code === UNDEFINED_FUNCTION) return 'it needs a newer server'
     return `the view could not be created: ${messageOf(error)}. An administrator can run: ${views.extraStatement}`
   }
   return undefined

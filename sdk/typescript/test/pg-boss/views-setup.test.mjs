@@ -164,6 +164,14 @@ test('a role that may not create the views is warned, and starts', async (t) => 
   assert.equal((await start(t, schema, { ...options, ...HISTORY })).warnings, '')
 })
 
+test('a server without the function for queue_stats causes a warning that asks for an upgrade', async (t) => {
+  await sql('alter function millpond.create_pg_boss_extra_views rename to absent')
+  t.after(() => sql('alter function millpond.absent rename to create_pg_boss_extra_views'))
+  const schema = uniqueSchema()
+  assert.match((await start(t, schema, HISTORY)).warnings, /queue_stats will not work: it needs a newer server$/)
+  assert.deepEqual(await relationsOf(schema), VIEWS)
+})
+
 for (const name of ['queue_stats', 'version']) {
   test(`a table named ${name} stays, and causes a warning only with persistQueueStats`, async (t) => {
     const schema = uniqueSchema()
