@@ -247,6 +247,10 @@ impl Shared {
         lock(&self.slots).values().cloned().collect()
     }
 
+    pub(crate) fn has_failed(&self, environment: &str) -> bool {
+        lock(&self.slots).get(environment).is_some_and(|slot| slot.has_failed())
+    }
+
     /// Removes a slot if it is closed and unused.
     fn forget(&self, slot: &Arc<Slot>) {
         let mut slots = lock(&self.slots);

@@ -275,6 +275,12 @@ impl Engine {
         self.shared.slots().iter().any(|slot| slot.is_unavailable())
     }
 
+    /// Returns whether an environment's store has failed and has not been reopened.
+    #[must_use]
+    pub fn has_failed(&self, environment: &str) -> bool {
+        self.shared.has_failed(environment)
+    }
+
     /// Returns detailed metrics for monitoring.
     #[must_use]
     pub fn metrics(&self) -> EngineMetrics {

@@ -2,8 +2,8 @@
 //!
 //! | Module | Contents |
 //! | --- | --- |
-//! | `routing` | finds a request's region, and forwards or defers it |
-//! | `fallback` | passes a send that this region cannot store to a neighbour |
+//! | `routing` | finds a request's region, and forwards it there |
+//! | `fallback` | tries a send in its region, and otherwise has it deferred |
 //! | `link` | the connection to another region, and its health |
 //! | `recording` | the copy of a body that lets a failed send be deferred |
 //! | `deferred` | a send as it is stored in a holding queue |

@@ -25,9 +25,20 @@ use crate::http::idempotency::Key;
 use crate::routes::incoming::{self, Draft};
 use crate::routes::submit::create_command;
 
-/// The ID that a neighbour gives a request before it forwards it.
+/// The ID that a send gets before its first attempt, if it could be deferred.
 pub(crate) const SEND_ID: HeaderName = HeaderName::from_static("millpond-send-id");
 pub(crate) const SEND_ID_BYTES_MAX: usize = 64;
+/// Marks a send that is deferred if it fails, and so should not wait for a failed store to recover.
+pub(crate) const DEFERRABLE: HeaderName = HeaderName::from_static("millpond-deferrable");
+/// The errors with which a region reports its own outage.
+pub(crate) const OUTAGES: [ErrorCode; 6] = [
+    ErrorCode::DurabilityLost,
+    ErrorCode::OutcomeUnknown,
+    ErrorCode::ShuttingDown,
+    ErrorCode::StorageCorrupt,
+    ErrorCode::StorageFull,
+    ErrorCode::StorageUnavailable,
+];
 
 /// The query parameters of `:relocate`. Each is stored as an attribute of the same name, without underscores.
 pub(crate) const PARAMETERS: [&str; 6] =

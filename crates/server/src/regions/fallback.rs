@@ -1,31 +1,57 @@
-//! Passes a Vercel send that this region cannot store to a neighbour that defers for it.
+//! Tries a Vercel send in its region, and has it deferred if that region cannot store it.
 //!
-//! A load balancer would turn to the neighbour only after its health checks have failed. The send keeps one ID through all
-//! attempts, so it is stored once even if a commit that reported an error succeeded. One that arrives with an ID is never
-//! passed on, because the server that gave it the ID is waiting to defer it.
+//! A neighbour holds the send itself. The region passes it to a neighbour, which a load balancer would do only after its
+//! health checks have failed. The send keeps one ID through all attempts, so it is stored once even if a commit that
+//! reported an error succeeded. One that arrives with an ID is never passed on, so it cannot loop.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
+use axum::http::HeaderValue;
 use axum::http::request::Parts;
 use axum::response::Response;
+use http_body::Body as _;
 use millpond_api::ErrorCode;
 use millpond_api::vercel::path::VercelPath;
 use tokio::time::sleep;
 
 use super::Regions;
-use super::deferred::{self, SEND_ID};
+use super::deferred::{self, DEFERRABLE, Deferral, OUTAGES, SEND_ID};
 use super::link::Link;
 use super::recording::Recording;
-use super::routing::{forward, reports_outage, stalled, with_path};
+use super::routing::{DOWN_MAX, forward, has_code, with_path};
 use crate::app::App;
 use crate::error::ApiError;
-use crate::routes::envelope;
+use crate::routes::envelope::{self, ERROR_CODE};
 use crate::routes::handlers::health::readiness;
 
+/// How long a region that passes its health checks may take to store a send, before the send is deferred.
+const STORE_MAX: Duration = Duration::from_secs(5);
 const READINESS_POLL: Duration = Duration::from_millis(100);
+
+type Attempt = Result<Response, ApiError>;
+
+/// Where a send is tried.
+#[derive(Clone, Copy)]
+enum Place<'a> {
+    /// Its region, which is this server's.
+    Own,
+    /// Its region, which is another.
+    Region(&'a Link),
+    /// This region's holding queue for another.
+    Holding(&'a Link),
+    /// A neighbour that defers for this region.
+    Neighbour(&'a Link),
+}
+
+/// A request that can be repeated.
+struct DeferrableSend<'a> {
+    app: &'a App,
+    regions: &'a Regions,
+    parts: Parts,
+    recording: Recording,
+}
 
 impl Regions {
     /// Returns whether a neighbour would hold this send if it failed here.
@@ -33,70 +59,166 @@ impl Regions {
         let names_region = VercelPath::of(parts.uri.path()).is_some_and(|path| path.region().is_some());
         // The neighbour needs the region in the path, which must not select another environment.
         let keeps_environment = names_region || !app.vercel_regions.contains_key(&self.own);
-        keeps_environment && !parts.headers.contains_key(SEND_ID) && self.neighbours().next().is_some()
-    }
-
-    fn neighbours(&self) -> impl Iterator<Item = &Arc<Link>> {
-        self.links.values().filter(|link| link.is_fallback())
+        keeps_environment
+            && !parts.headers.contains_key(SEND_ID)
+            && self.links.values().any(|link| link.is_fallback())
     }
 
     /// Stores a send here, or else through the first neighbour that accepts it.
-    pub(super) async fn store_or_pass_on(
-        &self,
-        app: &App,
-        mut parts: Parts,
-        body: Body,
-    ) -> Result<Response, ApiError> {
-        parts.headers.insert(SEND_ID, deferred::new_id(app.engine.now())?);
-        let store = |body| Box::pin(envelope::serve_in_region(app, Request::from_parts(parts.clone(), body)));
-        let mut recording = self.recorder.record(body);
-        let failure = tokio::select! {
-            biased;
-            () = too_slow(app, &recording) => None,
-            response = store(Body::new(recording.clone())) => {
-                if !reports_outage(&response) {
-                    return Ok(response);
-                }
-                Some(response)
-            }
-        };
-        let mut passed = parts.clone();
-        passed.uri = with_path(&parts.uri, format!("/r/{}{}", self.own, parts.uri.path()))?;
-        for link in self.neighbours() {
-            let Some(body) = recording.rewind() else { break };
-            recording = self.recorder.record(body);
-            let body = Body::new(recording.clone());
-            match forward(app, link, &passed, body, link.down_for(Duration::ZERO)).await {
-                Ok(response) if response.status().is_success() && !reports_outage(&response) => {
-                    return Ok(response);
-                }
-                _ => {}
-            }
+    pub(super) async fn store_or_pass_on(&self, app: &App, parts: Parts, body: Body) -> Attempt {
+        let neighbours = self.links.values().filter(|link| link.is_fallback());
+        let fallbacks: Vec<_> = neighbours.map(|link| Place::Neighbour(link)).collect();
+        self.deferrable(app, parts, body).run(Place::Own, &fallbacks).await
+    }
+
+    /// Forwards a send to its region, or else holds it.
+    pub(super) async fn forward_or_hold(&self, app: &App, link: &Link, parts: Parts, body: Body) -> Attempt {
+        let mut send = self.deferrable(app, parts, body);
+        if link.has_outage() {
+            send.assign_id()?;
+            return send.attempt(Place::Holding(link)).await;
         }
-        if let Some(response) = failure {
-            return Ok(response);
-        }
-        // The first attempt was abandoned, and this region may only be slow.
-        let detail = "the region's database did not respond, and no neighbour deferred the send";
-        let body = recording.rewind();
-        let body = body.ok_or_else(|| ApiError::retryable(ErrorCode::OutcomeUnknown, detail.to_owned()))?;
-        Ok(store(body).await)
+        send.run(Place::Region(link), &[Place::Holding(link)]).await
+    }
+
+    fn deferrable<'a>(&'a self, app: &'a App, parts: Parts, body: Body) -> DeferrableSend<'a> {
+        DeferrableSend { app, regions: self, parts, recording: self.recorder.record(body) }
     }
 }
 
-/// Waits until passing a send on is better than waiting for this region. Never ends if its body cannot be read again.
-async fn too_slow(app: &App, recording: &Recording) {
-    let unready = async {
-        // A server that is shutting down still completes its requests.
-        while app.shutdown.is_draining() || readiness(&app.shutdown, app.servers()).is_ok() {
-            sleep(READINESS_POLL).await;
+impl DeferrableSend<'_> {
+    async fn run(mut self, home: Place<'_>, fallbacks: &[Place<'_>]) -> Attempt {
+        let is_first_server = self.assign_id()?;
+        self.parts.headers.insert(DEFERRABLE, HeaderValue::from_static("true"));
+        let first = tokio::select! {
+            biased;
+            () = self.too_slow(home) => Err(abandoned()),
+            result = self.attempt(home) => result,
+        };
+        self.parts.headers.remove(DEFERRABLE);
+        // The environment's owner has no `--region` yet, and has refused the ID.
+        if matches!(home, Place::Own) && failed_with(&first, ErrorCode::RegionLoop) && self.rewind() {
+            self.parts.headers.remove(SEND_ID);
+            return self.attempt(home).await;
         }
-    };
-    tokio::select! {
-        () = unready => {}
-        () = stalled(recording) => {}
+        if !is_outage(&first) {
+            return first;
+        }
+        let mut best = first;
+        for &place in fallbacks {
+            if !self.rewind() {
+                return best;
+            }
+            let result = self.attempt(place).await;
+            if is_success(&result) && !is_outage(&result) {
+                return result;
+            }
+            best = most_informative(best, result);
+        }
+        // The first attempt did not wait, and the region may be slow or recover at once.
+        if !is_first_server || !self.rewind() {
+            return best;
+        }
+        let last = self.attempt(home).await;
+        if is_outage(&last) { most_informative(best, last) } else { last }
     }
-    if !recording.can_rewind() {
-        std::future::pending::<()>().await;
+
+    /// Gives the send an ID, unless another server has. Returns whether it did.
+    fn assign_id(&mut self) -> Result<bool, ApiError> {
+        if self.parts.headers.contains_key(SEND_ID) {
+            return Ok(false);
+        }
+        self.parts.headers.insert(SEND_ID, deferred::new_id(self.app.engine.now())?);
+        Ok(true)
     }
+
+    /// Prepares the body for another attempt. Returns whether all that was read of it has been kept.
+    fn rewind(&mut self) -> bool {
+        let Some(body) = self.recording.rewind() else { return false };
+        self.recording = self.regions.recorder.record(body);
+        true
+    }
+
+    async fn attempt(&self, place: Place<'_>) -> Attempt {
+        let mut parts = self.parts.clone();
+        let body = Body::new(self.recording.clone());
+        match place {
+            Place::Own => {}
+            Place::Holding(link) => {
+                drop(parts.extensions.insert(Deferral { region: link.peer.name.clone() }))
+            }
+            Place::Region(link) => {
+                return forward(self.app, link, &parts, body, self.gives_up_on(link)).await;
+            }
+            Place::Neighbour(link) => {
+                parts.uri = with_path(&parts.uri, format!("/r/{}{}", self.regions.own, parts.uri.path()))?;
+                return forward(self.app, link, &parts, body, self.gives_up_on(link)).await;
+            }
+        }
+        Ok(Box::pin(envelope::serve_in_region(self.app, Request::from_parts(parts, body))).await)
+    }
+
+    /// Waits until another region is down, and longer if the send could not be tried elsewhere.
+    async fn gives_up_on(&self, link: &Link) {
+        link.down_for(Duration::ZERO).await;
+        if !self.recording.can_rewind() {
+            link.down_for(DOWN_MAX).await;
+        }
+    }
+
+    /// Waits until deferring the send is better than waiting for its region. Never ends if it cannot be deferred.
+    async fn too_slow(&self, home: Place<'_>) {
+        let stalled = async {
+            while !self.recording.is_end_stream() {
+                sleep(Duration::from_secs(1)).await;
+            }
+            sleep(STORE_MAX).await;
+        };
+        let unready = async {
+            // A server that is shutting down still completes its requests.
+            while self.app.shutdown.is_draining() || readiness(&self.app.shutdown, self.app.servers()).is_ok()
+            {
+                sleep(READINESS_POLL).await;
+            }
+        };
+        tokio::select! {
+            () = stalled => {}
+            () = unready, if matches!(home, Place::Own) => {}
+        }
+        if !self.recording.can_rewind() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+fn abandoned() -> ApiError {
+    ApiError::retryable(ErrorCode::OutcomeUnknown, "the region did not store the send in time".to_owned())
+}
+
+/// Chooses between two failures: the results of a partly stored batch, else why the send was not deferred, else the
+/// earlier one.
+fn most_informative(earlier: Attempt, later: Attempt) -> Attempt {
+    let rank = |result: &Attempt| (is_success(result), is_refusal(result));
+    if rank(&later) > rank(&earlier) { later } else { earlier }
+}
+
+/// Returns whether a neighbour has said why it cannot hold the send.
+fn is_refusal(result: &Attempt) -> bool {
+    let codes = [ErrorCode::DeferredLimit, ErrorCode::RegionUnavailable];
+    codes.into_iter().any(|code| failed_with(result, code))
+}
+
+fn is_success(result: &Attempt) -> bool {
+    result.as_ref().is_ok_and(|response| response.status().is_success())
+}
+
+fn failed_with(result: &Attempt, code: ErrorCode) -> bool {
+    result.as_ref().is_ok_and(|response| has_code(response, code))
+}
+
+/// An error without a code comes from a proxy.
+fn is_outage(result: &Attempt) -> bool {
+    let Ok(response) = result else { return true };
+    OUTAGES.into_iter().any(|code| has_code(response, code))
+        || response.status().is_server_error() && !response.headers().contains_key(ERROR_CODE)
 }

@@ -1,4 +1,4 @@
-//! Finds the region that a request names, and forwards the request there or marks it to be deferred.
+//! Finds the region that a request names, and serves the request here or forwards it there.
 //!
 //! A forwarded request is authenticated by its region alone, so forwarding works while this server's store is down.
 
@@ -10,15 +10,13 @@ use axum::http::header::{HOST, ORIGIN};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Uri};
 use axum::response::Response;
-use http_body::Body as _;
 use millpond_api::ErrorCode;
 use millpond_api::vercel::path::VercelPath;
 use tokio::time::sleep;
 
 use super::Regions;
-use super::deferred::{self, Deferral, SEND_ID};
+use super::deferred::SEND_ID;
 use super::link::{FORWARDED_TO_REGION, Link};
-use super::recording::Recording;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::operation::{Permission, Protocol};
@@ -29,18 +27,7 @@ use crate::routes::router::{ROUTER, Routed};
 
 /// How long a request that cannot be deferred waits for a region that is down. One that has only lost its database
 /// responds sooner.
-const DOWN_MAX: Duration = Duration::from_secs(15);
-/// How long a region that passes its health checks may take to store a send, before the send is deferred.
-const STORE_MAX: Duration = Duration::from_secs(5);
-/// The errors with which a region reports its own outage.
-pub(crate) const OUTAGES: [ErrorCode; 6] = [
-    ErrorCode::DurabilityLost,
-    ErrorCode::OutcomeUnknown,
-    ErrorCode::ShuttingDown,
-    ErrorCode::StorageCorrupt,
-    ErrorCode::StorageFull,
-    ErrorCode::StorageUnavailable,
-];
+pub(super) const DOWN_MAX: Duration = Duration::from_secs(15);
 
 /// Returns whether a request needs [`route`].
 pub(crate) fn applies(app: &App, request: &Request) -> bool {
@@ -89,7 +76,7 @@ async fn try_route(app: &App, request: Request) -> Result<Served, ApiError> {
     let Some(link) = link else { return regions.serve_own(app, parts, body).await };
     envelope::check_sender(app, &parts, needed == Some(Permission::Public))?;
     if is_deferrable {
-        return regions.send_or_defer(app, link, parts, body).await;
+        return regions.forward_or_hold(app, link, parts, body).await.map(Served::Elsewhere);
     }
     forward(app, link, &parts, body, link.down_for(DOWN_MAX)).await.map(Served::Elsewhere)
 }
@@ -132,50 +119,6 @@ impl Regions {
             _ => Ok(region.map(|name| (name, path))),
         }
     }
-
-    async fn send_or_defer(
-        &self,
-        app: &App,
-        link: &Link,
-        mut parts: Parts,
-        mut body: Body,
-    ) -> Result<Served, ApiError> {
-        // It has an ID already if another server has made the first attempt.
-        if !parts.headers.contains_key(SEND_ID) {
-            parts.headers.insert(SEND_ID, deferred::new_id(app.engine.now())?);
-        }
-        if !link.has_outage() {
-            let recording = self.recorder.record(body);
-            let result =
-                forward(app, link, &parts, Body::new(recording.clone()), too_slow(link, &recording)).await;
-            let rewound = result.as_ref().map_or(true, reports_outage).then(|| recording.rewind());
-            match rewound.flatten() {
-                Some(whole) => body = whole,
-                None => return result.map(Served::Elsewhere),
-            }
-        }
-        parts.extensions.insert(Deferral { region: link.peer.name.clone() });
-        Ok(Served::Here(Request::from_parts(parts, body)))
-    }
-}
-
-/// Waits until deferring a send is better than waiting for its region.
-async fn too_slow(link: &Link, recording: &Recording) {
-    tokio::select! {
-        () = stalled(recording) => {}
-        () = link.down_for(Duration::ZERO) => {}
-    }
-    if !recording.can_rewind() {
-        link.down_for(DOWN_MAX).await;
-    }
-}
-
-/// Waits until a send has been read to its end, and has had its time to be stored.
-pub(super) async fn stalled(recording: &Recording) {
-    while !recording.is_end_stream() {
-        sleep(Duration::from_secs(1)).await;
-    }
-    sleep(STORE_MAX).await;
 }
 
 pub(super) async fn forward(
@@ -229,14 +172,8 @@ pub(super) async fn forward(
     }
 }
 
-fn has_code(response: &Response, code: ErrorCode) -> bool {
+pub(super) fn has_code(response: &Response, code: ErrorCode) -> bool {
     response.headers().get(ERROR_CODE).is_some_and(|own| own == code.as_str())
-}
-
-/// An error without a code comes from a proxy.
-pub(super) fn reports_outage(response: &Response) -> bool {
-    OUTAGES.into_iter().any(|code| has_code(response, code))
-        || response.status().is_server_error() && !response.headers().contains_key(ERROR_CODE)
 }
 
 pub(super) fn with_path(uri: &Uri, mut path: String) -> Result<Uri, ApiError> {

@@ -55,9 +55,19 @@ impl Draft<'_> {
         let event = std::mem::replace(&mut self.event, Event { attributes: Vec::new(), data: None });
         let messages = vec![new_message(content_of(event), self.options)];
         let idempotency = self.take_key();
-        let send =
-            requests::send(Send { queue: self.queue.clone(), messages, idempotency }).once(self.once.take());
-        Ok(self.submit(app, send).await?.outcome)
+        let send = requests::send(Send { queue: self.queue.clone(), messages, idempotency });
+        Ok(self.submit_once(app, send).await?.outcome)
+    }
+
+    /// Creates the message. A repeat under `once` is another attempt at one request, so its caller sent no duplicate.
+    async fn submit_once(&mut self, app: &App, request: Request<Sent>) -> Result<Answer<Sent>, ApiError> {
+        let once = self.once.take();
+        let has_id = once.is_some();
+        let mut answer = self.submit(app, request.once(once)).await?;
+        if has_id && answer.repeated {
+            answer.outcome.repeated = false;
+        }
+        Ok(answer)
     }
 
     fn take_key(&mut self) -> Option<Idempotency> {
@@ -154,8 +164,8 @@ impl Upload<'_> {
         draft.digest = pieces.digest;
         let idempotency = draft.take_key();
         let send = Send { queue: draft.queue.clone(), messages: vec![message], idempotency };
-        let finish = requests::finish_upload(FinishUpload { upload, send }).once(draft.once.take());
-        let Answer { outcome: sent, repeated, .. } = draft.submit(app, finish).await?;
+        let finish = requests::finish_upload(FinishUpload { upload, send });
+        let Answer { outcome: sent, repeated, .. } = draft.submit_once(app, finish).await?;
         if let Some(receipt) = receipt.filter(|_| !repeated) {
             receipt.delivered();
         }

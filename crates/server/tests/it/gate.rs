@@ -42,14 +42,21 @@ pub(crate) enum Outage {
         is_stored: bool,
     },
     Started,
+    /// It affects only the next commit, which is stored.
+    Brief,
+    /// That commit has yet to be resolved.
+    Ending,
 }
 
 impl Gate {
     fn check(&self) -> Result<(), StoreError> {
-        match self.state.lock().expect("no panic").outage {
-            Some(Outage::Started) => Err(StoreError::new(StoreErrorKind::Unavailable, "an outage")),
-            _ => Ok(()),
+        let outage = &mut self.state.lock().expect("no panic").outage;
+        match outage {
+            Some(Outage::Started) => {}
+            Some(Outage::Ending) => *outage = None,
+            _ => return Ok(()),
         }
+        Err(StoreError::new(StoreErrorKind::Unavailable, "an outage"))
     }
 }
 
@@ -109,6 +116,11 @@ impl Store for GatedStore {
                 return Err(StoreError::new(StoreErrorKind::Unknown, "an outage"));
             }
             Some(Outage::After { commits, .. }) => *commits -= 1,
+            Some(Outage::Brief) => {
+                self.store.commit(changes)?;
+                state.outage = Some(Outage::Ending);
+                return Err(StoreError::new(StoreErrorKind::Unknown, "an outage"));
+            }
             _ => {}
         }
         drop(state);

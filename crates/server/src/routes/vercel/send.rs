@@ -1,9 +1,12 @@
 //! Sends one message, whose payload is the request body.
 
+use std::time::Duration;
+
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
+use millpond_api::ErrorCode;
 use millpond_api::vercel::answer::{DEFERRED, JSON, render_sent};
 use millpond_api::vercel::event;
 use millpond_api::vercel::handle::duplicate_id;
@@ -14,10 +17,11 @@ use super::{Call, Refusal, random};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::idempotency::Key;
-use crate::regions::deferred::{self, SEND_ID};
+use crate::regions::deferred::{self, DEFERRABLE, SEND_ID};
 use crate::routes::incoming::{self, Draft};
 
 const MESSAGE_ID: HeaderName = HeaderName::from_static("vqs-message-id");
+const FAILURE_POLL: Duration = Duration::from_millis(50);
 
 pub(crate) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Response, Refusal> {
     let json = (CONTENT_TYPE, HeaderValue::from_static(JSON));
@@ -59,8 +63,26 @@ impl Call<'_> {
         draft: Draft<'_>,
         body: Body,
     ) -> Result<Option<Sent>, ApiError> {
-        let Some(deferral) = self.deferral else { return incoming::send(app, draft, body).await.map(Some) };
-        Box::pin(deferral.hold(app, draft, (&self.names.topic, self.deployment), body)).await.map(|()| None)
+        if let Some(deferral) = self.deferral {
+            let held = deferral.hold(app, draft, (&self.names.topic, self.deployment), body);
+            return Box::pin(held).await.map(|()| None);
+        }
+        tokio::select! {
+            biased;
+            sent = incoming::send(app, draft, body) => sent.map(Some),
+            error = self.store_failure(app), if self.headers.contains_key(DEFERRABLE) => Err(error),
+        }
+    }
+
+    /// Waits until the environment's store has failed. The engine would wait longer, and may still apply the send.
+    async fn store_failure(&self, app: &App) -> ApiError {
+        loop {
+            tokio::time::sleep(FAILURE_POLL).await;
+            if app.engine.has_failed(&self.environment.text) {
+                let detail = "the store has failed, and it is unknown whether the send will be stored";
+                return ApiError::retryable(ErrorCode::OutcomeUnknown, detail.to_owned());
+            }
+        }
     }
 }
 

@@ -70,7 +70,6 @@ async fn region(
     store: Arc<dyn StoreFactory>,
 ) -> Server {
     let (regions, mut settings) = (raw.resolve().expect("valid"), EngineSettings::default());
-    settings.unavailable_wait = Duration::ZERO;
     settings.environment.core.dedup_keys = 1;
     settings.environment.core.messages = messages.unwrap_or(u64::MAX);
     let engine = Engine::start_with_overrides(
@@ -176,6 +175,18 @@ impl Pair {
         self.clock.advance(Duration::from_secs(seconds));
         self.iad1.engine.nudge();
         self.fra1.engine.nudge();
+    }
+
+    /// Moves the clock until a request has its response.
+    async fn passing_time(&self, request: impl Future<Output = Reply>) -> Reply {
+        let ticks = eventually_async("the request ends", async || {
+            self.pass(1);
+            false
+        });
+        tokio::select! {
+            reply = request => reply,
+            _ = ticks => unreachable!("the condition is never met"),
+        }
     }
 
     /// Returns `fra1` as its neighbour lists it.
@@ -414,16 +425,47 @@ async fn a_send_that_its_own_region_fails_to_commit_is_deferred_and_stored_once(
 }
 
 #[tokio::test]
-async fn a_region_reports_its_own_error_if_no_neighbour_defers_the_send() {
-    for never_defers in [false, true] {
+async fn a_send_that_no_neighbour_defers_fails_with_the_cause() {
+    for (never_defers, cause) in [(false, "cannot defer the send"), (true, "unknown")] {
         let pair = Pair::start(Options { knows_neighbour: true, never_defers, ..Options::default() }).await;
         let [_, key] = pair.key(HOME, "events:publish", never_defers).await;
         sent(&pair.post_home(&key, TOPIC, b"1".to_vec()).await);
         pair.home_disk.set_outage(HOME, Some(Outage::After { commits: 0, is_stored: false }));
-        let reply = pair.post_home(&key, TOPIC, b"2".to_vec()).await;
-        assert!(reply.status.is_server_error() && error(&reply).1.contains("unknown"), "{:?}", error(&reply));
+        let (status, text) = error(&pair.passing_time(pair.post_home(&key, TOPIC, b"2".to_vec())).await);
+        assert!(status == 500 && text.contains(cause), "{text}");
         assert_eq!(pair.listed().await["deferred_count"], 0);
     }
+}
+
+#[tokio::test]
+async fn a_send_that_cannot_be_deferred_waits_for_a_short_outage_and_is_no_duplicate() {
+    for is_direct in [false, true] {
+        let pair = Pair::start(Options { knows_neighbour: true, ..Options::default() }).await;
+        let [_, key] = pair.key(HOME, "events:publish", false).await;
+        assert_eq!(pair.receive(&[]).await, []);
+        pair.home_disk.set_outage(HOME, Some(Outage::Brief));
+        let send = async {
+            if is_direct {
+                pair.post_home(&key, TOPIC, b"1".to_vec()).await
+            } else {
+                pair.post(&key, TOPIC, &[], "1").await
+            }
+        };
+        let id = sent(&send.await);
+        let found = pair.receive(&[]).await;
+        assert_eq!(found.iter().map(|message| &message.id).collect::<Vec<_>>(), [&id]);
+    }
+}
+
+#[tokio::test]
+async fn a_partly_stored_batch_that_cannot_be_deferred_keeps_its_results() {
+    let pair = Pair::with(Proxy::Up).await;
+    let [_, key] = pair.key(HOME, "events:publish", false).await;
+    sent(&pair.post(&key, TOPIC, &[], "0").await);
+    pair.home_disk.set_outage(HOME, Some(Outage::After { commits: 1, is_stored: false }));
+    let (path, body) = (format!("{TOPIC}/batch"), batches::body(&[(&[], b"1"), (&[], b"2")]));
+    let results = pair.passing_time(pair.post(&key, &path, &[batches::CONTENT_TYPE], body)).await.ok();
+    assert_eq!([0, 1].map(|at| results["results"][at]["status"].clone()), ["sent", "failed"]);
 }
 
 #[tokio::test]
