@@ -18,7 +18,7 @@ const OPTIONS = {
   // How soon a dead replica's jobs are retried. A thread sends the heartbeats, so a step may take longer.
   heartbeatMs: 10_000,
   expireInMs: 24 * 3_600_000,
-  // The runtime fails the run after about 48 deliveries. A job that ended sooner would leave it running for ever.
+  // The runtime fails the run after about 48 deliveries. A job that ended sooner would leave it running forever.
   retryLimit: 100,
   retryDelayMaxMs: 15 * 60_000,
   policy: 'singleton'
@@ -41,7 +41,8 @@ export function createQueue() {
         dedupKey: idempotencyKey,
         // Messages without a key replay their run. The PostgreSQL world runs those one at a time, but only per process.
         singletonKey: idempotencyKey ?? ('runId' in payload ? payload.runId : undefined),
-        delayMs: Math.ceil(delaySeconds * 1000)
+        delayMs: Math.ceil(delaySeconds * 1000),
+        retryLimit: '__healthCheck' in payload ? 0 : undefined
       }
     )
     return { messageId: MessageId.parse(job.id) }

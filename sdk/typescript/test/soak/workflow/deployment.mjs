@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { cpSync, readFileSync } from 'node:fs'
+import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -16,6 +16,7 @@ import { eventually } from '../../support/wait.mjs'
 
 export const example = join(repository, 'examples/workflow')
 export const project = temporaryDirectory()
+const NITRO = { cwd: project, args: ['.output/server/index.mjs'] }
 export const [install, , tryIt] = blocks(readFileSync(join(example, 'README.md'), 'utf8'), 'sh')
 
 /** Nitro does not stop gracefully under `CI` or `TEST`, and Workflow's own settings would change what is tested. */
@@ -23,6 +24,7 @@ const inherited = Object.entries(process.env).filter(([name]) => !/^(CI$|TEST$|N
 const online = {
   ...Object.fromEntries(inherited),
   DO_NOT_TRACK: '1',
+  NEXT_TELEMETRY_DISABLED: '1',
   NO_COLOR: '1',
   npm_config_audit: 'false',
   npm_config_fund: 'false',
@@ -46,6 +48,20 @@ export async function build() {
   for (const line of install.trim().split('\n')) await shell(line, line.startsWith('npm run') ? offline : online)
 }
 
+/** Builds a Next.js app around a copy of the world, and returns how to start it. */
+export async function buildNext(instrumentation) {
+  const { dependencies } = JSON.parse(readFileSync(join(import.meta.dirname, '../bundlers/package.json'), 'utf8'))
+  const packages = ['next', 'react', 'react-dom'].map((name) => `${name}@${dependencies[name]}`)
+  await shell(`npm install ${packages.join(' ')}`, online)
+  const cwd = join(project, 'next')
+  cpSync(join(import.meta.dirname, 'next'), cwd, { recursive: true })
+  for (const folder of ['world', 'workflows']) cpSync(join(project, folder), join(cwd, folder), { recursive: true })
+  writeFileSync(join(cwd, 'instrumentation.ts'), instrumentation)
+  const next = join(project, 'node_modules/next/dist/bin/next')
+  await shell(`cd next && node '${next}' build`)
+  return { cwd, args: [next, 'start', '--hostname', '127.0.0.1'] }
+}
+
 /** Starts a server and prepares a database, which last for the test `t`. */
 export async function startServices(t, postgres) {
   const databaseUrl = await postgres.createDatabase()
@@ -62,7 +78,7 @@ export async function startServices(t, postgres) {
  * Starts the services and replicas. Each step of app/ is a *visit*, which `respond({ name, count })` ends by returning
  * nothing, `{ error }` or `{ blockMs }`. `count` is 1 for a name's first visit.
  */
-export async function deploy(t, postgres, { respond = () => {}, replicaCount = 2 } = {}) {
+export async function deploy(t, postgres, { respond = () => {}, replicaCount = 2, command = NITRO } = {}) {
   const services = await startServices(t, postgres)
   const replicas = []
   const visits = []
@@ -73,7 +89,7 @@ export async function deploy(t, postgres, { respond = () => {}, replicaCount = 2
     return (await respond({ name, count: visitsOf(name).length })) ?? {}
   })
   async function addReplica(env) {
-    const replica = await startReplica(t, { ...services.env, TEST_URL: mock.url, ...env })
+    const replica = await startReplica(t, command, { ...services.env, TEST_URL: mock.url, ...env })
     replicas.push(replica)
     return replica
   }
@@ -102,10 +118,10 @@ export async function deploy(t, postgres, { respond = () => {}, replicaCount = 2
   }
 }
 
-async function startReplica(t, env) {
+async function startReplica(t, { cwd, args }, env) {
   const port = await freePort()
-  const child = spawn(process.execPath, ['.output/server/index.mjs'], {
-    cwd: project,
+  const child = spawn(process.execPath, args, {
+    cwd,
     env: { ...env, HOST: '127.0.0.1', PORT: port, PGAPPNAME: `replica ${port}` }
   })
   const exited = once(child, 'exit')

@@ -11,9 +11,10 @@ import { blocks } from '../../support/page.mjs'
 import { freePort, query, startPostgres } from '../../support/postgres.mjs'
 import { repository } from '../../support/server.mjs'
 import { eventually } from '../../support/wait.mjs'
-import { build, deploy, example, project, shell, startServices, tryIt } from './deployment.mjs'
+import { build, buildNext, deploy, example, project, shell, startServices, tryIt } from './deployment.mjs'
 
-const guide = readFileSync(join(repository, 'docs/guides/run-vercel-workflows.md'), 'utf8').replace(/^ {3}/gm, '')
+const guide = readFileSync(join(repository, 'docs/guides/run-vercel-workflows.md'), 'utf8')
+const [workflowBlock, nitroBlock, nextBlock] = blocks(guide, 'ts')
 const { dependencies } = JSON.parse(readFileSync(join(example, 'package.json'), 'utf8'))
 const HEARTBEAT_MS = 10_000
 const STEPS = ['first', 'second', 'third']
@@ -65,7 +66,8 @@ async function blockEvents(t, { databaseUrl }, type) {
 
 test('the example type-checks, and the guide shows its code and versions', async () => {
   await shell('npm run check')
-  for (const block of blocks(guide, 'ts')) {
+  assert.equal(blocks(guide, 'ts').length, 3)
+  for (const block of [workflowBlock, nitroBlock]) {
     const [, file, code] = /^\/\/ (.*?)\n(.*)/s.exec(block)
     assert.ok(readFileSync(join(example, file), 'utf8').includes(code), `${file} differs from the guide`)
   }
@@ -202,7 +204,14 @@ describe('with two replicas', { concurrency: 3 }, () => {
     await eventually('the hook is resumed', () => app.call('resume', 'token', 'approved').catch(() => false))
     assert.deepEqual(await app.outcomeOf(runId), completed('approved'))
     assert.deepEqual(await app.outcomeOf(await app.call('start', 'race')), completed('timeout'))
-    assert.equal((await app.call('health')).healthy, true)
+    assert.equal((await app.call('health', 'workflow', 120_000)).healthy, true)
+    // This version has no step route.
+    assert.equal((await app.call('health', 'step', 1)).healthy, false)
+    const [failed] = await eventually('the health check fails', async () => {
+      const jobs = await jobsOf(app, { states: ['failed'] })
+      return jobs.length > 0 && jobs
+    })
+    assert.equal(failed.retryCount, 0)
     assert.equal(await app.call('echoBytes', 2.75 * 2 ** 20), true)
     await assert.rejects(app.call('echoBytes', 3.25 * 2 ** 20), /4194304|4 MiB/)
   })
@@ -258,4 +267,13 @@ describe('with two replicas', { concurrency: 3 }, () => {
     await (await app.replicaIn('first')).stop('SIGKILL')
     assert.deepEqual(await app.outcomeOf(runId), { status: 'failed' })
   })
+})
+
+test('in Next.js, set up by the guide, a run survives SIGKILL in a step', async (t) => {
+  const app = await deploy(t, postgres, { ...hold('second'), command: await buildNext(nextBlock) })
+  const runId = await app.call('start', 'steps')
+  await (await app.replicaIn('second')).stop('SIGKILL')
+  assert.deepEqual(await app.outcomeOf(runId), completed(STEPS))
+  assert.deepEqual(app.visited(), ['first', 'second', 'second', 'third'])
+  console.log('soak: a run in Next.js survived SIGKILL')
 })

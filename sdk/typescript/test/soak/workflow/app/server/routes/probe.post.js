@@ -11,7 +11,7 @@ const WORKFLOWS = { hooked, nap, parallel, race, steps }
 const ACTIONS = {
   start: async (name, ...args) => (await start(WORKFLOWS[name], args)).runId,
   resume: async (token, value) => (await resumeHook(token, value)).runId,
-  health: async () => healthCheck(await getWorld(), 'workflow', { timeout: 120_000 }),
+  health: async (endpoint, timeout) => healthCheck(await getWorld(), endpoint, { timeout }),
   async echoBytes(size) {
     const bytes = new Uint8Array(randomBytes(size))
     const run = await start(echo, [bytes])
