@@ -24,7 +24,7 @@ pub(crate) struct AccessArguments {
     #[arg(long, env = "MILLPOND_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
 
-    /// PEM file of private certificate authorities to trust for push targets, the OIDC issuer and other servers
+    /// PEM file of private certificate authorities to trust for push targets, the mail server, the OIDC issuer and other servers
     #[arg(long, env = "MILLPOND_CA_FILE", value_name = "FILE")]
     ca_file: Option<PathBuf>,
 

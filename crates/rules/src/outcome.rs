@@ -395,5 +395,18 @@ impl Rejection {
 /// Formats a duration as the API does, in seconds: `30s`, `1.5s`.
 #[must_use]
 pub fn show_duration(duration: Duration) -> String {
-    format!("{}s", duration.as_secs_f64())
+    let exact = format!("{}.{:09}", duration.as_secs(), duration.subsec_nanos());
+    format!("{}s", exact.trim_end_matches('0').trim_end_matches('.'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_is_shown_exactly() {
+        for (millis, shown) in [(0, "0s"), (1, "0.001s"), (3_470, "3.47s"), (100_000, "100s")] {
+            assert_eq!(show_duration(Duration::from_millis(millis)), shown);
+        }
+    }
 }

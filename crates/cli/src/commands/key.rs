@@ -107,7 +107,7 @@ impl Create {
                     "warning: {name} does not exist; create it with `millpond environment create`"
                 ));
             }
-            (Some(name), None) if !self.common.format.json => notice(&format!("created environment {name}")),
+            (Some(name), None) => notice(&format!("created environment {name}")),
             _ => {}
         }
         if !self.common.format.json {

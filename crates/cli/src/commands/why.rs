@@ -108,7 +108,7 @@ impl Why {
         let found = examine(&client, &reader).await;
         // A queue can be named like a job or message, and then takes precedence.
         if let (Reader::Queue(id), Err(error)) = (&reader, &found)
-            && error.code() == Some(&ErrorCode::QueueNotFound)
+            && matches!(error.code(), Some(ErrorCode::QueueNotFound | ErrorCode::CredentialScope))
             && let Some(queue) = holder::queue_of(&client, id).await?
         {
             return self.explain_message(&client, &Reader::Queue(queue), id).await;

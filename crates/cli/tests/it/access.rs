@@ -236,6 +236,19 @@ fn a_key_for_a_new_environment_is_enough_to_send() {
     let second = create();
     assert!(second.stderr.starts_with("created key_") && second.stderr.lines().count() == 1, "{second:?}");
     run_with(&server, second.stdout.trim(), &["job", "send", "mail"]).done();
+    let mistyped =
+        server.run(&["key", "create", "--scope=admin", "--parent=orgs/a/projects/b/envs/d", "--json"]);
+    assert_eq!(mistyped.stderr, "created environment orgs/a/projects/b/envs/d\n");
+}
+
+#[test]
+fn why_finds_a_job_by_its_id_with_a_key_for_its_queue() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let server = start(&mut serve(directory.path()));
+    server.run(&["job-queue", "create", "mail"]).done();
+    let id = server.run(&["job", "send", "mail"]).done();
+    let key = server.run(&["key", "create", "--role=viewer", "--queue=mail"]).stdout;
+    assert!(run_with(&server, key.trim(), &["why", id.trim()]).done().contains("mail"));
 }
 
 #[test]

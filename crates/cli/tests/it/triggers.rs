@@ -206,6 +206,10 @@ fn why_reports_a_trigger_on_the_name_of_a_queue() {
     assert!(!why("orders-eu").contains("Trigger"));
     server.run(&["job", "send", "orders-eu"]).done();
     assert!(why("orders-eu").contains("Trigger orders-eu has no effect on this queue"));
+    server.run(&["job-queue", "create", "source", "--set", "dead_letter=orders-eu"]).done();
+    let doomed = server.run(&["job", "send", "source", "--set", "retry_limit=0"]).done();
+    server.run(&["job", "fail", "source", doomed.trim()]).done();
+    assert!(!why("orders-eu").contains("Trigger"));
 }
 
 #[test]

@@ -33,7 +33,7 @@ pub struct RawAccess {
     pub oidc: Option<RawOidc>,
     /// The server's certificate and key.
     pub tls: Option<TlsFiles>,
-    /// Additional certificate authorities for push targets and the OIDC issuer.
+    /// Additional certificate authorities for push targets, the mail server and the OIDC issuer.
     pub ca_file: Option<PathBuf>,
 }
 

@@ -12,7 +12,10 @@ pub(crate) fn is_dead_letter_queue(diagnosis: &Diagnosis) -> bool {
 
 /// Returns whether a sentence quotes the server's report on a push that succeeded without an ack. No field says so.
 pub(super) fn mentions_missing_ack(sentence: &str) -> bool {
-    sentence.contains(", whose handler did not ack the message")
+    // A key without payloads does not see the report itself.
+    [", whose handler did not ack the message", "because a 2xx response is not an ack"]
+        .iter()
+        .any(|text| sentence.contains(text))
 }
 
 /// Returns whether a push is waiting for its ack, or the latest attempt has failed for lack of one.

@@ -53,8 +53,8 @@ async fn trigger_note(
     if matches!(queue.role, Role::Group { .. }) || caller().reach.is_limited() || !may_list {
         return Ok(None);
     }
-    // A wildcard can match by chance, so it counts only while no worker takes the queue's work.
-    let is_unserved = matches!(health.view.why, Why::NoConsumer { .. });
+    // A wildcard can match by chance, so it counts only while the queue needs a worker and has none.
+    let is_unserved = matches!(health.view.why, Why::NoConsumer { .. }) && !health.receives_dead_letters;
     let views = triggers::all(app, environment).await?;
     let mut found = views.iter().map(|view| &view.trigger);
     let found = found.find(|own| own.topic == queue.name || is_unserved && own.matches(&queue.name));

@@ -80,7 +80,8 @@ fn keys() -> Vec<Operation> {
         Operation::new(POST, Server, "keys", "create_key", Administers, handler!(keys::create))
             .named(KEYS, "keys.create", "Create an access key")
             .description(
-                "Returns the secret, which cannot be retrieved again. The server must already require keys.",
+                "Returns the secret, which cannot be retrieved again. The server must already require keys. \
+                 If the parent is an environment, this creates it too.",
             )
             .ignores_key("Not stored: a repeated request creates another key.")
             .body("KeyInput")

@@ -52,7 +52,7 @@ pub(crate) async fn fetch(
         )
     } else if is_combined() {
         let detail = "wait must be 0s in a combined call, because it would delay the others";
-        return Err(ApiError::field("wait", format!("{}s", wait.as_secs_f64()), detail));
+        return Err(ApiError::field("wait", millpond_api::duration::render(wait), detail));
     } else {
         Phases::may_wait(wait);
         tokio::select! {
