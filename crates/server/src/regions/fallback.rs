@@ -72,13 +72,18 @@ impl Regions {
     }
 
     /// Forwards a send to its region, or else holds it.
-    pub(super) async fn forward_or_hold(&self, app: &App, link: &Link, parts: Parts, body: Body) -> Attempt {
-        let mut send = self.deferrable(app, parts, body);
+    pub(super) async fn forward_or_hold(
+        &self,
+        app: &App,
+        link: &Link,
+        mut parts: Parts,
+        body: Body,
+    ) -> Attempt {
         if link.has_outage() {
-            send.assign_id()?;
-            return send.attempt(Place::Holding(link)).await;
+            assign_id(app, &mut parts)?;
+            return Ok(hold(app, link, parts, body).await);
         }
-        send.run(Place::Region(link), &[Place::Holding(link)]).await
+        self.deferrable(app, parts, body).run(Place::Region(link), &[Place::Holding(link)]).await
     }
 
     fn deferrable<'a>(&'a self, app: &'a App, parts: Parts, body: Body) -> DeferrableSend<'a> {
@@ -88,13 +93,9 @@ impl Regions {
 
 impl DeferrableSend<'_> {
     async fn run(mut self, home: Place<'_>, fallbacks: &[Place<'_>]) -> Attempt {
-        let is_first_server = self.assign_id()?;
+        let is_first_server = assign_id(self.app, &mut self.parts)?;
         self.parts.headers.insert(DEFERRABLE, HeaderValue::from_static("true"));
-        let first = tokio::select! {
-            biased;
-            () = self.too_slow(home) => Err(abandoned()),
-            result = self.attempt(home) => result,
-        };
+        let first = self.attempt_in_time(home).await;
         self.parts.headers.remove(DEFERRABLE);
         // The environment's owner has no `--region` yet, and has refused the ID.
         if matches!(home, Place::Own) && failed_with(&first, ErrorCode::RegionLoop) && self.rewind() {
@@ -110,7 +111,8 @@ impl DeferrableSend<'_> {
                 return best;
             }
             let result = self.attempt(place).await;
-            if is_success(&result) && !is_outage(&result) {
+            let is_invalid = matches!(place, Place::Holding(_)) && is_client_error(&result);
+            if is_complete(&result) || is_invalid && !is_success(&best) {
                 return result;
             }
             best = most_informative(best, result);
@@ -119,17 +121,12 @@ impl DeferrableSend<'_> {
         if !is_first_server || !self.rewind() {
             return best;
         }
-        let last = self.attempt(home).await;
-        if is_outage(&last) { most_informative(best, last) } else { last }
-    }
-
-    /// Gives the send an ID, unless another server has. Returns whether it did.
-    fn assign_id(&mut self) -> Result<bool, ApiError> {
-        if self.parts.headers.contains_key(SEND_ID) {
-            return Ok(false);
-        }
-        self.parts.headers.insert(SEND_ID, deferred::new_id(self.app.engine.now())?);
-        Ok(true)
+        let last = match home {
+            Place::Own => self.attempt(home).await,
+            _ => self.attempt_in_time(home).await,
+        };
+        let hides_stored_parts = is_success(&best) && !is_success(&last);
+        if is_outage(&last) || hides_stored_parts { most_informative(best, last) } else { last }
     }
 
     /// Prepares the body for another attempt. Returns whether all that was read of it has been kept.
@@ -139,23 +136,27 @@ impl DeferrableSend<'_> {
         true
     }
 
+    async fn attempt_in_time(&self, home: Place<'_>) -> Attempt {
+        let late = "the region did not store the send in time";
+        tokio::select! {
+            biased;
+            () = self.too_slow(home) => Err(ApiError::retryable(ErrorCode::OutcomeUnknown, late.to_owned())),
+            result = self.attempt(home) => result,
+        }
+    }
+
     async fn attempt(&self, place: Place<'_>) -> Attempt {
         let mut parts = self.parts.clone();
         let body = Body::new(self.recording.clone());
         match place {
-            Place::Own => {}
-            Place::Holding(link) => {
-                drop(parts.extensions.insert(Deferral { region: link.peer.name.clone() }))
-            }
-            Place::Region(link) => {
-                return forward(self.app, link, &parts, body, self.gives_up_on(link)).await;
-            }
+            Place::Own => Ok(serve_here(self.app, parts, body).await),
+            Place::Holding(link) => Ok(hold(self.app, link, parts, body).await),
+            Place::Region(link) => forward(self.app, link, &parts, body, self.gives_up_on(link)).await,
             Place::Neighbour(link) => {
                 parts.uri = with_path(&parts.uri, format!("/r/{}{}", self.regions.own, parts.uri.path()))?;
-                return forward(self.app, link, &parts, body, self.gives_up_on(link)).await;
+                forward(self.app, link, &parts, body, self.gives_up_on(link)).await
             }
         }
-        Ok(Box::pin(envelope::serve_in_region(self.app, Request::from_parts(parts, body))).await)
     }
 
     /// Waits until another region is down, and longer if the send could not be tried elsewhere.
@@ -191,15 +192,29 @@ impl DeferrableSend<'_> {
     }
 }
 
-fn abandoned() -> ApiError {
-    ApiError::retryable(ErrorCode::OutcomeUnknown, "the region did not store the send in time".to_owned())
+/// Gives a send an ID, unless another server has. Returns whether it did.
+fn assign_id(app: &App, parts: &mut Parts) -> Result<bool, ApiError> {
+    if parts.headers.contains_key(SEND_ID) {
+        return Ok(false);
+    }
+    parts.headers.insert(SEND_ID, deferred::new_id(app.engine.now())?);
+    Ok(true)
+}
+
+async fn hold(app: &App, link: &Link, mut parts: Parts, body: Body) -> Response {
+    parts.extensions.insert(Deferral { region: link.peer.name.clone() });
+    serve_here(app, parts, body).await
+}
+
+async fn serve_here(app: &App, parts: Parts, body: Body) -> Response {
+    Box::pin(envelope::serve_in_region(app, Request::from_parts(parts, body))).await
 }
 
 /// Chooses between two failures: the results of a partly stored batch, else why the send was not deferred, else the
 /// earlier one.
 fn most_informative(earlier: Attempt, later: Attempt) -> Attempt {
-    let rank = |result: &Attempt| (is_success(result), is_refusal(result));
-    if rank(&later) > rank(&earlier) { later } else { earlier }
+    let says_more = is_success(&later) || is_refusal(&later);
+    if says_more && !is_success(&earlier) { later } else { earlier }
 }
 
 /// Returns whether a neighbour has said why it cannot hold the send.
@@ -210,6 +225,16 @@ fn is_refusal(result: &Attempt) -> bool {
 
 fn is_success(result: &Attempt) -> bool {
     result.as_ref().is_ok_and(|response| response.status().is_success())
+}
+
+/// A batch that succeeded only in part has an error code.
+fn is_complete(result: &Attempt) -> bool {
+    is_success(result) && result.as_ref().is_ok_and(|response| !response.headers().contains_key(ERROR_CODE))
+}
+
+/// Returns whether the request itself was refused, whatever the state of its region.
+fn is_client_error(result: &Attempt) -> bool {
+    !is_refusal(result) && result.as_ref().is_ok_and(|response| response.status().is_client_error())
 }
 
 fn failed_with(result: &Attempt, code: ErrorCode) -> bool {

@@ -109,6 +109,7 @@ impl HttpBody for Tape {
         if self.read.is_empty() {
             return Pin::new(&mut self.rest).poll_frame(context);
         }
+        self.share = None;
         Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.read).into()))))
     }
 

@@ -84,11 +84,13 @@ impl GatedDisk {
         eventually_async("a commit starts", async || gate.state.lock().expect("no panic").begun).await;
     }
 
-    /// Plans or ends an outage of this environment. Returns whether one had started.
-    pub(crate) fn set_outage(&self, environment: &str, outage: Option<Outage>) -> bool {
-        let gate = self.gate(environment);
-        let before = std::mem::replace(&mut gate.state.lock().expect("no panic").outage, outage);
-        matches!(before, Some(Outage::Started))
+    /// Plans or ends an outage of this environment.
+    pub(crate) fn set_outage(&self, environment: &str, outage: Option<Outage>) {
+        self.gate(environment).state.lock().expect("no panic").outage = outage;
+    }
+
+    pub(crate) fn is_down(&self, environment: &str) -> bool {
+        matches!(self.gate(environment).state.lock().expect("no panic").outage, Some(Outage::Started))
     }
 
     fn gate(&self, environment: &str) -> Arc<Gate> {

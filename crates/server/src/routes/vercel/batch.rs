@@ -84,16 +84,13 @@ async fn send_separately(
     if let Some(at) = results.iter().position(Result::is_err).filter(|_| !results.iter().any(is_stored)) {
         results.swap_remove(at)?;
     }
-    let outage = results
-        .iter()
-        .filter_map(|result| result.as_ref().err())
-        .map(ApiError::code)
-        .find(|code| OUTAGES.contains(code));
+    let codes = results.iter().filter_map(|result| result.as_ref().err()).map(ApiError::code);
+    let code = codes.max_by_key(|code| OUTAGES.contains(code));
     let results: Vec<_> =
         results.into_iter().map(|result| result.unwrap_or_else(|error| failed(&error.into()))).collect();
     let mut response = respond(&results);
-    // The server that gave the batch its ID then defers all of it. The parts that were stored are not stored again.
-    response.headers_mut().extend(outage.map(|code| (ERROR_CODE, HeaderValue::from_static(code.as_str()))));
+    // After an outage, the server that gave the batch its ID defers all of it. No part is stored twice.
+    response.headers_mut().extend(code.map(|code| (ERROR_CODE, HeaderValue::from_static(code.as_str()))));
     Ok(response)
 }
 

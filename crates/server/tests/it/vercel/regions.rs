@@ -177,10 +177,12 @@ impl Pair {
         self.fra1.engine.nudge();
     }
 
-    /// Moves the clock until a request has its response.
+    /// Moves the clock until a request has its response. Before the outage, that could cause a commit.
     async fn passing_time(&self, request: impl Future<Output = Reply>) -> Reply {
         let ticks = eventually_async("the request ends", async || {
-            self.pass(1);
+            if self.home_disk.is_down(HOME) {
+                self.pass(1);
+            }
             false
         });
         tokio::select! {
@@ -392,7 +394,8 @@ async fn assert_stored_once_through_outages(
         let outage = Outage::After { commits, is_stored };
         pair.home_disk.set_outage(HOME, Some(outage));
         let reply = pair.post_home(ADMIN, path, body.clone()).await;
-        let has_started = pair.home_disk.set_outage(HOME, None);
+        let has_started = pair.home_disk.is_down(HOME);
+        pair.home_disk.set_outage(HOME, None);
         let text = reply.json().to_string();
         assert!(reply.status.is_success() && !text.contains("failed"), "{path}, {outage:?}: {text}");
         eventually_async("nothing is held", async || {
@@ -466,6 +469,23 @@ async fn a_partly_stored_batch_that_cannot_be_deferred_keeps_its_results() {
     let (path, body) = (format!("{TOPIC}/batch"), batches::body(&[(&[], b"1"), (&[], b"2")]));
     let results = pair.passing_time(pair.post(&key, &path, &[batches::CONTENT_TYPE], body)).await.ok();
     assert_eq!([0, 1].map(|at| results["results"][at]["status"].clone()), ["sent", "failed"]);
+}
+
+#[tokio::test]
+async fn a_partly_held_batch_reports_the_parts_that_its_region_stored() {
+    let pair = Pair::start(Options { deferred_bytes: Some(1_500), ..Options::default() }).await;
+    sent(&pair.post(ADMIN, TOPIC, &[], "0").await);
+    pair.home_disk.set_outage(HOME, Some(Outage::After { commits: 1, is_stored: false }));
+    let (path, body) = (format!("{TOPIC}/batch"), batches::body(&[(&[], b"1"), (&[], &[b'2'; 2_000])]));
+    let results = pair.passing_time(pair.post(ADMIN, &path, &[batches::CONTENT_TYPE], body)).await.ok();
+    assert_eq!([0, 1].map(|at| results["results"][at]["status"].clone()), ["sent", "failed"]);
+}
+
+#[tokio::test]
+async fn an_invalid_send_is_refused_as_such_when_its_region_has_just_failed() {
+    let pair = Pair::with(Proxy::Up).await;
+    pair.set(Proxy::Down);
+    assert_eq!(pair.post(ADMIN, TOPIC, &[("vqs-delay-seconds", "x")], "1").await.status, 400);
 }
 
 #[tokio::test]
