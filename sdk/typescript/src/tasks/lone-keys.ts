@@ -45,8 +45,9 @@ export class LoneKeys {
 
   /** Asks the server, because another program can have declared the policy. A send with `db` has cached the queue. */
   #read(queue: string, db: Db | undefined): Promise<wire.JobQueue> {
-    if (db) return new Transaction(this.#connection, db, LOOKUP_TIMEOUT_MS).queue(queue)
-    const deadline = this.#connection.deadline(LOOKUP_TIMEOUT_MS)
+    const timeoutMs = Math.min(LOOKUP_TIMEOUT_MS, this.#connection.requestTimeoutMs ?? Infinity)
+    if (db) return new Transaction(this.#connection, db, timeoutMs).queue(queue)
+    const deadline = this.#connection.deadline(timeoutMs)
     return this.#connection.request('GET', jobQueuePath(queue), { deadline, retry: false })
   }
 }
