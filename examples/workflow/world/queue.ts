@@ -32,19 +32,33 @@ export function createQueue() {
     const timeoutSeconds = await deliver(message, { id: job.id, attempt: job.retryCount + 2, signal: job.signal })
     // A snooze keeps the job's ID, by which the runtime recognizes the steps that this message owns.
     if (timeoutSeconds !== undefined) throw new SnoozeError({ delayMs: Math.ceil(timeoutSeconds * 1000) })
+    await replayAfterStep(message)
   })
 
+  /**
+   * Replays the run of a step's message. An earlier delivery may have logged further steps and died before it enqueued
+   * them, and only a replay enqueues those. A job that was returned at a shutdown looks new, so every step needs this.
+   */
+  async function replayAfterStep(message: Message): Promise<void> {
+    const { runId, stepId } = JSON.parse(message.body) as { runId?: string; stepId?: string }
+    if (!stepId) return
+    // A replay enqueues every pending step, so the steps of a fan-out share one.
+    const debounce = { singletonKey: `${runId}:replay`, debounceDelayMs: 1000 }
+    await task.enqueue({ ...message, body: JSON.stringify({ runId }) }, debounce)
+  }
+
   const send: Queue['queue'] = async (queueName, payload, { headers, idempotencyKey, delaySeconds = 0 } = {}) => {
-    const job = await task.enqueue(
-      { queueName, headers, body: JSON.stringify(payload, encodeBytes) },
-      {
-        dedupKey: idempotencyKey,
-        // Messages without a key replay their run. The PostgreSQL world runs those one at a time, but only per process.
-        singletonKey: idempotencyKey ?? ('runId' in payload ? payload.runId : undefined),
-        delayMs: Math.ceil(delaySeconds * 1000),
-        retryLimit: '__healthCheck' in payload ? 0 : undefined
-      }
-    )
+    const message = { queueName, headers, body: JSON.stringify(payload, encodeBytes) }
+    const options = {
+      // Messages without a key replay their run. The PostgreSQL world runs those one at a time, but only per process.
+      singletonKey: idempotencyKey ?? ('runId' in payload ? payload.runId : undefined),
+      delayMs: Math.ceil(delaySeconds * 1000),
+      retryLimit: '__healthCheck' in payload ? 0 : undefined
+    }
+    let job = await task.enqueue(message, { ...options, dedupKey: idempotencyKey })
+    // A timer that is early by this replica's clock enqueues itself again, while its own job still holds the key.
+    const isTimer = delaySeconds > 0 && !('stepId' in payload)
+    if (isTimer && !job.created && (await job.get())?.state === 'active') job = await task.enqueue(message, options)
     return { messageId: MessageId.parse(job.id) }
   }
 

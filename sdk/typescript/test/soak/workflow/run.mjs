@@ -29,6 +29,8 @@ after(() => postgres?.stop())
 const completed = (result) => ({ status: 'completed', result })
 const jobsOf = ({ queue }, filter) => Array.fromAsync(queue.findJobs(filter))
 const retriesOf = async (app) => (await jobsOf(app)).reduce((sum, job) => sum + job.retryCount, 0)
+/** A replay that sees a step running in another job enqueues a *backstop*, for 860 s later. */
+const isCompletedOrBackstop = ({ state, dedupKey }) => state === 'completed' || dedupKey?.includes(':backstop:')
 const untilIdle = (app) =>
   eventually('no job is due', async () => (await jobsOf(app, { states: ['ready', 'active'] })).length === 0)
 
@@ -45,15 +47,36 @@ async function untilAsleep(app) {
   await untilIdle(app)
 }
 
-/** Makes every insert of an event of this type wait, until `unblock` is called. */
-async function blockEvents(t, { databaseUrl }, type) {
+/** Makes the one deferred job due now, and returns its ID. */
+async function wakeUp(app) {
+  const jobs = await jobsOf(app, { states: ['deferred'] })
+  assert.equal(jobs.length, 1)
+  await app.queue.updateJobs({ id: jobs[0].id }, { delayMs: 0 })
+  return jobs[0].id
+}
+
+/** Returns the variables that preload a file of this folder into a replica. */
+const preload = (app, file) => ({ NODE_OPTIONS: `${app.env.NODE_OPTIONS} --import=${import.meta.resolve(file)}` })
+
+/** Ends a replica's connections. PostgreSQL would finish a statement that it has received from a killed one. */
+function disconnect(app, { port }) {
+  const terminate = 'select pg_terminate_backend(pid, 60000) from pg_stat_activity where application_name = $1'
+  return query(app.databaseUrl, terminate, [`replica ${port}`])
+}
+
+/** Makes every insert of an event of this type wait, except the first `allowed`, until `unblock` is called. */
+async function blockEvents(t, { databaseUrl }, type, allowed = 0) {
   const client = new pg.Client(databaseUrl)
   await client.connect()
   t.after(() => client.end())
   await client.query(`
     select pg_advisory_lock(1, 1);
-    create function block() returns trigger language plpgsql
-      as 'begin perform pg_advisory_xact_lock_shared(1, 1); return new; end';
+    create function block() returns trigger language plpgsql as 'begin
+      if (select count(*) from workflow.workflow_events where type = new.type) >= ${allowed} then
+        perform pg_advisory_xact_lock_shared(1, 1);
+      end if;
+      return new;
+    end';
     create trigger block before insert on workflow.workflow_events
       for each row when (new.type = '${type}') execute function block()`)
   const waiters = `select pid, application_name from pg_stat_activity
@@ -91,7 +114,7 @@ describe('with two replicas', { concurrency: 3 }, () => {
     const [first, second] = app.replicas
     const script = tryIt.replace(':3000/', `:${first.port}/`).replace(':3001/', `:${second.port}/`)
     const [run, runId] = (await shell(`${script}echo; echo $RUN`)).split('\n')
-    assert.ok(JSON.parse(run).status)
+    assert.match(run, /"status":\s*"(pending|running|completed)"/)
     await first.stop('SIGKILL')
     assert.deepEqual(await app.outcomeOf(runId), completed('onboarded ada@example.com'))
   })
@@ -116,12 +139,23 @@ describe('with two replicas', { concurrency: 3 }, () => {
 
   test('a sleep that ends while every replica is dead continues on a new one', async (t) => {
     const app = await deploy(t, postgres)
-    const runId = await app.call('start', 'nap', '10s')
-    await app.replicaIn('first')
-    await eventually('the sleep is enqueued', async () => (await jobsOf(app)).length > 1)
+    const runId = await app.call('start', 'nap', '1h')
+    await untilAsleep(app)
     await Promise.all(app.replicas.map((replica) => replica.stop('SIGKILL')))
-    await eventually('the sleep ends', async () => (await jobsOf(app, { states: ['deferred'] })).length === 0)
-    await app.addReplica()
+    await wakeUp(app)
+    await app.addReplica(preload(app, './clock-ahead.mjs'))
+    assert.deepEqual(await app.outcomeOf(runId), completed(['first', 'second']))
+  })
+
+  test('a sleep whose job runs early gets a new one', async (t) => {
+    const app = await deploy(t, postgres, { replicaCount: 1 })
+    const runId = await app.call('start', 'nap', '1h')
+    await untilAsleep(app)
+    const early = await wakeUp(app)
+    await eventually('the job completes', async () => (await app.queue.getJob(early)).state === 'completed')
+    await app.replicas[0].stop('SIGKILL')
+    await wakeUp(app)
+    await app.addReplica(preload(app, './clock-ahead.mjs'))
     assert.deepEqual(await app.outcomeOf(runId), completed(['first', 'second']))
   })
 
@@ -136,14 +170,96 @@ describe('with two replicas', { concurrency: 3 }, () => {
       const events = await blockEvents(t, app, type)
       const runId = await app.call('start', workflow, argument)
       const { application_name: name } = await events.waiter()
-      await app.replicas.find(({ port }) => name === `replica ${port}`).stop('SIGKILL')
-      // PostgreSQL would otherwise finish the statement that it has received.
-      const terminate = 'select pg_terminate_backend(pid, 60000) from pg_stat_activity where application_name = $1'
-      await query(app.databaseUrl, terminate, [name])
+      const replica = app.replicas.find(({ port }) => name === `replica ${port}`)
+      await replica.stop('SIGKILL')
+      await disconnect(app, replica)
       await events.unblock()
       assert.deepEqual(await app.outcomeOf(runId), completed(result))
     })
   }
+
+  for (const signal of ['SIGKILL', 'SIGTERM']) {
+    test(`a step that is logged but not enqueued at ${signal} runs once`, async (t) => {
+      // The retry of the first step has its own job, which goes on to create the others.
+      const respond = ({ name, count }) => (name === 'first' && count === 1 ? { error: 'busy' } : undefined)
+      const names = [...'abcde']
+      const app = await deploy(t, postgres, { respond, replicaCount: 1 })
+      const [replica] = app.replicas
+      const events = await blockEvents(t, app, 'step_created', 2)
+      const runId = await app.call('start', 'fanOut', names)
+      await events.waiter()
+      replica.stop(signal)
+      await eventually('the job is returned', async () => (await jobsOf(app, { states: ['active'] })).length === 0)
+      await replica.stop('SIGKILL')
+      await disconnect(app, replica)
+      await events.unblock()
+      await app.addReplica()
+      assert.deepEqual(await app.outcomeOf(runId), completed(names))
+      await eventually('the replays end', async () => (await jobsOf(app)).every(isCompletedOrBackstop))
+      assert.deepEqual(app.visited().sort(), [...names, 'first', 'first'])
+      assert.equal(await retriesOf(app), signal === 'SIGKILL' ? 1 : 0)
+    })
+  }
+
+  test('a run survives a dropped connection while it logs an event', async (t) => {
+    const app = await deploy(t, postgres, { replicaCount: 1 })
+    const events = await blockEvents(t, app, 'wait_completed')
+    const runId = await app.call('start', 'nap', '1s')
+    await query(app.databaseUrl, 'select pg_terminate_backend($1, 60000)', [(await events.waiter()).pid])
+    await events.unblock()
+    assert.deepEqual(await app.outcomeOf(runId), completed(['first', 'second']))
+  })
+
+  test('a run survives a dropped connection while it reads its events', async (t) => {
+    const step = hold('second')
+    const app = await deploy(t, postgres, { ...step, replicaCount: 1 })
+    const runId = await app.call('start', 'steps')
+    await app.replicaIn('second')
+    // Only the next read fails, because a sequence is not rolled back.
+    await query(
+      app.databaseUrl,
+      `create sequence reads;
+      create function drop_once() returns boolean language sql as $$
+        select case when current_query() not like 'select%' then true
+          when nextval('reads') > 1 then true else pg_terminate_backend(pg_backend_pid()) end $$;
+      alter table workflow.workflow_events rename to stored_events;
+      create view workflow.workflow_events as select * from workflow.stored_events where drop_once()`
+    )
+    step.release()
+    assert.deepEqual(await app.outcomeOf(runId), completed(STEPS))
+    assert.deepEqual([app.visited(), await retriesOf(app)], [STEPS, 1])
+  })
+
+  test('a dropped connection is replaced even if its transaction has not begun', async (t) => {
+    const app = await deploy(t, postgres, { replicaCount: 0 })
+    const replica = await app.addReplica({ ...preload(app, './drop-begin.mjs'), WORKFLOW_POSTGRES_MAX_POOL_SIZE: '1' })
+    const runId = await app.call('start', 'steps')
+    await app.replicaIn('third')
+    assert.deepEqual(await app.outcomeOf(runId), completed(STEPS))
+    assert.match(replica.output(), /dropped at begin/)
+  })
+
+  test('runs and open streams continue after PostgreSQL restarts', async (t) => {
+    const restarted = await startPostgres()
+    const step = hold('first')
+    const app = await deploy(t, restarted, { ...step, replicaCount: 1 }).finally(() => t.after(() => restarted.stop()))
+    const [replica] = app.replicas
+    const runId = await app.call('start', 'streamed')
+    const chunks = app.call('read', runId)
+    await app.replicaIn('first')
+    await eventually('the stream is open', () => replica.output().includes('read before'))
+    const started = restarted.restart('SIGINT', 2000)
+    await eventually('PostgreSQL stops', () => query(app.databaseUrl, 'select').then(() => false, Boolean))
+    step.release()
+    await started
+    assert.deepEqual(await app.outcomeOf(runId), { status: 'completed' })
+    await eventually('the stream continues', () => replica.output().includes('read after'))
+    assert.deepEqual(await chunks, ['before', 'after'])
+    for (const startIndex of [1, -1]) assert.deepEqual(await app.call('read', runId, startIndex), ['after'])
+    const listeners = "select from pg_stat_activity where query ilike 'listen workflow_event_chunk'"
+    await eventually('the replica listens again', async () => (await query(app.databaseUrl, listeners)).length === 1)
+    assert.deepEqual(await replica.stop('SIGTERM'), [0, null])
+  })
 
   test("a run survives SIGKILL of Millpond's server, and repeats no step", async (t) => {
     const step = hold('first')
@@ -226,10 +342,13 @@ describe('with two replicas', { concurrency: 3 }, () => {
 
   test('a starting replica enqueues nothing, and requeue.ts enqueues a sleep only if its job is missing', async (t) => {
     const app = await deploy(t, postgres, { replicaCount: 1 })
-    await app.call('start', 'nap', '1h')
+    const runId = await app.call('start', 'nap', '1h')
     await untilAsleep(app)
+    await app.replicas[0].stop('SIGKILL')
     await app.addReplica()
-    assert.equal((await jobsOf(app)).length, 2)
+    // Only a worker that has started passes a health check.
+    assert.equal((await app.call('health', 'workflow', 120_000)).healthy, true)
+    assert.equal((await jobsOf(app)).filter(({ data }) => data.body.includes(runId)).length, 2)
 
     const [requeue] = blocks(guide, 'sh')
     for (const step of ['with its job', 'without it']) {

@@ -1,6 +1,6 @@
 // Workflows whose steps ask the test what to do.
 
-import { createHook, sleep } from 'workflow'
+import { createHook, getWritable, sleep } from 'workflow'
 
 async function visit(name) {
   'use step'
@@ -26,6 +26,27 @@ export async function nap(duration) {
 export async function parallel(names) {
   'use workflow'
   return Promise.all(names.map((name) => visit(name)))
+}
+
+export async function fanOut(names) {
+  'use workflow'
+  await visit('first')
+  return Promise.all(names.map((name) => visit(name)))
+}
+
+async function write(chunk) {
+  'use step'
+  const writer = getWritable().getWriter()
+  await (chunk === undefined ? writer.close() : writer.write(chunk))
+  writer.releaseLock()
+}
+
+export async function streamed() {
+  'use workflow'
+  await write('before')
+  await visit('first')
+  await write('after')
+  await write()
 }
 
 export async function race() {

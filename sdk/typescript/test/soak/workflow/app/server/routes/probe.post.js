@@ -2,16 +2,24 @@
 
 import { randomBytes } from 'node:crypto'
 import { defineHandler } from 'nitro'
-import { resumeHook, start } from 'workflow/api'
+import { getRun, resumeHook, start } from 'workflow/api'
 import { getWorld, healthCheck } from 'workflow/runtime'
 
-import { echo, hooked, nap, parallel, race, steps } from '../../workflows/probes.js'
+import { echo, fanOut, hooked, nap, parallel, race, steps, streamed } from '../../workflows/probes.js'
 
-const WORKFLOWS = { hooked, nap, parallel, race, steps }
+const WORKFLOWS = { fanOut, hooked, nap, parallel, race, steps, streamed }
 const ACTIONS = {
   start: async (name, ...args) => (await start(WORKFLOWS[name], args)).runId,
   resume: async (token, value) => (await resumeHook(token, value)).runId,
   health: async (endpoint, timeout) => healthCheck(await getWorld(), endpoint, { timeout }),
+  async read(runId, startIndex) {
+    const chunks = []
+    for await (const chunk of getRun(runId).getReadable({ startIndex })) {
+      console.log(`read ${chunk}`)
+      chunks.push(chunk)
+    }
+    return chunks
+  },
   async echoBytes(size) {
     const bytes = new Uint8Array(randomBytes(size))
     const run = await start(echo, [bytes])
