@@ -275,7 +275,7 @@ fn not_found_advice(code: &ErrorCode) -> &'static str {
             "list environments with `millpond environment list`, and check --environment or MILLPOND_ENVIRONMENT"
         }
         ErrorCode::GroupNotFound => {
-            "list groups with `millpond group list --topic TOPIC`; the first lease creates a group"
+            "check the topic, and list its groups with `millpond group list --topic TOPIC`; the first lease creates a group"
         }
         ErrorCode::MessageNotFound => {
             "check the queue and ID; the message may have been acked or deleted, or have expired"

@@ -233,7 +233,11 @@ async fn examine(client: &Client, reader: &Reader) -> Result<(Diagnosis, Context
 }
 
 fn cannot_diagnose(reader: &Reader, error: &Error) -> Failure {
-    Failure::call(&format!("diagnose {}", reader.titled()), error)
+    let subject = match reader {
+        Reader::Queue(name) if holder::is_id(name) => name.clone(),
+        _ => reader.titled(),
+    };
+    Failure::call(&format!("diagnose {subject}"), error)
 }
 
 /// Returns the context of a job queue, and replaces `why` with the job API's, which accounts for keys, groups and

@@ -65,4 +65,6 @@ fn why_explains_a_job_or_message_by_its_id_alone() {
     let published = server.run(&["send", "--topic", "news", "1"]).done();
     let error = server.run(&["why", published.trim()]).failed(1);
     assert!(error.contains("`millpond why --topic news --group GROUP msg_"), "{error}");
+    let error = server.run(&["why", &id, "--environment", "orgs/a/projects/b/envs/c"]).failed(1);
+    assert!(error.contains(&format!("cannot diagnose {id}")), "{error}");
 }

@@ -137,7 +137,7 @@ impl DeferrableSend<'_> {
     }
 
     async fn attempt_in_time(&self, home: Place<'_>) -> Attempt {
-        let late = "the region did not store the send in time";
+        let late = "the region's database is unavailable or slow, and the send may have been stored";
         tokio::select! {
             biased;
             () = self.too_slow(home) => Err(ApiError::retryable(ErrorCode::OutcomeUnknown, late.to_owned())),

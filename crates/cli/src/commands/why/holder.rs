@@ -5,6 +5,11 @@ use millpond_client::{Client, ErrorCode};
 use crate::commands::job::id;
 use crate::exit::{Exit, Failure, Outcome};
 
+/// Returns whether `name` has the form of a job's or message's ID.
+pub(super) fn is_id(name: &str) -> bool {
+    id::is_whole_uuid(name) || id::is_message_id(name)
+}
+
 /// Returns the queue that holds a job or message, or `None` if `id` has the form of neither.
 pub(super) async fn queue_of(client: &Client, id: &str) -> Outcome<Option<String>> {
     if id::is_whole_uuid(id) {
