@@ -14,6 +14,7 @@
 //! - a send gets its ID before the first attempt, so its region stores it once however often it arrives;
 //! - a held send is deleted only after its region has acknowledged it, or when it expires.
 
+mod attempt;
 pub(crate) mod deferred;
 mod fallback;
 mod link;

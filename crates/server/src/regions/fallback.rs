@@ -17,20 +17,19 @@ use millpond_api::vercel::path::VercelPath;
 use tokio::time::sleep;
 
 use super::Regions;
-use super::deferred::{self, DEFERRABLE, Deferral, OUTAGES, SEND_ID};
+use super::attempt::{Attempt, combine, failed_with, is_complete, is_invalid, is_outage, is_success};
+use super::deferred::{self, DEFERRABLE, Deferral, SEND_ID};
 use super::link::Link;
 use super::recording::Recording;
-use super::routing::{DOWN_MAX, forward, has_code, with_path};
+use super::routing::{DOWN_MAX, forward, with_path};
 use crate::app::App;
 use crate::error::ApiError;
-use crate::routes::envelope::{self, ERROR_CODE};
+use crate::routes::envelope;
 use crate::routes::handlers::health::readiness;
 
 /// How long a region that passes its health checks may take to store a send, before the send is deferred.
 const STORE_MAX: Duration = Duration::from_secs(5);
 const READINESS_POLL: Duration = Duration::from_millis(100);
-
-type Attempt = Result<Response, ApiError>;
 
 /// Where a send is tried.
 #[derive(Clone, Copy)]
@@ -111,11 +110,11 @@ impl DeferrableSend<'_> {
                 return best;
             }
             let result = self.attempt(place).await;
-            let is_invalid = matches!(place, Place::Holding(_)) && is_client_error(&result);
-            if is_complete(&result) || is_invalid && !is_success(&best) {
+            let is_rejected = matches!(place, Place::Holding(_)) && is_invalid(&result);
+            if is_complete(&result) || is_rejected && !is_success(&best) {
                 return result;
             }
-            best = most_informative(best, result);
+            best = combine(best, result).await;
         }
         // The first attempt did not wait, and the region may be slow or recover at once.
         if !is_first_server || !self.rewind() {
@@ -125,8 +124,8 @@ impl DeferrableSend<'_> {
             Place::Own => self.attempt(home).await,
             _ => self.attempt_in_time(home).await,
         };
-        let hides_stored_parts = is_success(&best) && !is_success(&last);
-        if is_outage(&last) || hides_stored_parts { most_informative(best, last) } else { last }
+        let hides_stored_parts = is_success(&best) && !is_complete(&last);
+        if is_outage(&last) || hides_stored_parts { combine(best, last).await } else { last }
     }
 
     /// Prepares the body for another attempt. Returns whether all that was read of it has been kept.
@@ -208,42 +207,4 @@ async fn hold(app: &App, link: &Link, mut parts: Parts, body: Body) -> Response 
 
 async fn serve_here(app: &App, parts: Parts, body: Body) -> Response {
     Box::pin(envelope::serve_in_region(app, Request::from_parts(parts, body))).await
-}
-
-/// Chooses between two failures: the results of a partly stored batch, else why the send was not deferred, else the
-/// earlier one.
-fn most_informative(earlier: Attempt, later: Attempt) -> Attempt {
-    let says_more = is_success(&later) || is_refusal(&later);
-    if says_more && !is_success(&earlier) { later } else { earlier }
-}
-
-/// Returns whether a neighbour has said why it cannot hold the send.
-fn is_refusal(result: &Attempt) -> bool {
-    let codes = [ErrorCode::DeferredLimit, ErrorCode::RegionUnavailable];
-    codes.into_iter().any(|code| failed_with(result, code))
-}
-
-fn is_success(result: &Attempt) -> bool {
-    result.as_ref().is_ok_and(|response| response.status().is_success())
-}
-
-/// A batch that succeeded only in part has an error code.
-fn is_complete(result: &Attempt) -> bool {
-    is_success(result) && result.as_ref().is_ok_and(|response| !response.headers().contains_key(ERROR_CODE))
-}
-
-/// Returns whether the request itself was refused, whatever the state of its region.
-fn is_client_error(result: &Attempt) -> bool {
-    !is_refusal(result) && result.as_ref().is_ok_and(|response| response.status().is_client_error())
-}
-
-fn failed_with(result: &Attempt, code: ErrorCode) -> bool {
-    result.as_ref().is_ok_and(|response| has_code(response, code))
-}
-
-/// An error without a code comes from a proxy.
-fn is_outage(result: &Attempt) -> bool {
-    let Ok(response) = result else { return true };
-    OUTAGES.into_iter().any(|code| has_code(response, code))
-        || response.status().is_server_error() && !response.headers().contains_key(ERROR_CODE)
 }

@@ -8,7 +8,6 @@ use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse as _;
-use futures_util::future::join_all;
 use futures_util::stream;
 use millpond_api::name::EnvironmentName;
 use millpond_api::time;
@@ -381,50 +380,49 @@ async fn each_valid_part_of_a_batch_is_deferred_and_stored_once() {
     }
 }
 
-/// Starts an outage at each commit of a send in turn.
-async fn assert_stored_once_through_outages(
-    path: &str,
-    body: Vec<u8>,
-    payloads: &[Vec<u8>],
-    is_stored: bool,
-) {
-    for commits in 0.. {
-        let pair = Pair::start(Options { knows_neighbour: true, ..Options::default() }).await;
-        assert_eq!(pair.receive(&[]).await, []);
-        let outage = Outage::After { commits, is_stored };
-        pair.home_disk.set_outage(HOME, Some(outage));
-        let reply = pair.post_home(ADMIN, path, body.clone()).await;
-        let has_started = pair.home_disk.is_down(HOME);
-        pair.home_disk.set_outage(HOME, None);
-        let text = reply.json().to_string();
-        assert!(reply.status.is_success() && !text.contains("failed"), "{path}, {outage:?}: {text}");
-        eventually_async("nothing is held", async || {
-            pair.pass(1);
-            pair.listed().await["deferred_count"] == 0
-        })
-        .await;
-        assert!(pair.payloads().await == payloads, "{path}, {outage:?}");
-        assert!(commits > 0 || text.contains("deferred"), "{path}, {outage:?}: {text}");
-        if !has_started {
-            return;
+/// Starts an outage at each commit of a send in turn, once before that commit is stored and once after.
+async fn assert_stored_once_through_outages(path: &str, body: &[u8], payloads: &[&[u8]]) {
+    for is_stored in [false, true] {
+        for commits in 0.. {
+            let pair = Pair::start(Options { knows_neighbour: true, ..Options::default() }).await;
+            assert_eq!(pair.receive(&[]).await, []);
+            let outage = Outage::After { commits, is_stored };
+            pair.home_disk.set_outage(HOME, Some(outage));
+            let reply = pair.post_home(ADMIN, path, body.to_vec()).await;
+            let has_started = pair.home_disk.is_down(HOME);
+            pair.home_disk.set_outage(HOME, None);
+            let text = reply.json().to_string();
+            assert!(reply.status.is_success() && !text.contains("failed"), "{path}, {outage:?}: {text}");
+            eventually_async("nothing is held", async || {
+                pair.pass(1);
+                pair.listed().await["deferred_count"] == 0
+            })
+            .await;
+            assert!(pair.payloads().await == payloads, "{path}, {outage:?}");
+            assert!(commits > 0 || text.contains("deferred"), "{path}, {outage:?}: {text}");
+            if !has_started {
+                break;
+            }
         }
     }
 }
 
 #[tokio::test]
 async fn a_send_that_its_own_region_fails_to_commit_is_deferred_and_stored_once() {
-    let (small, large) = (b"small".to_vec(), vec![b'z'; 300_000]);
-    let batch = batches::body(&[(&[], &small), (&[], &large)]);
-    let cases = [
-        ("/api/v3/topic/orders", small.clone(), vec![small.clone()]),
-        (TOPIC, large.clone(), vec![large.clone()]),
-        ("/r/dev1/api/v3/topic/orders/batch", batch, vec![small, large]),
-    ];
-    let runs = cases.iter().flat_map(|(path, body, payloads)| {
-        [false, true]
-            .map(|is_stored| assert_stored_once_through_outages(path, body.clone(), payloads, is_stored))
-    });
-    join_all(runs).await;
+    assert_stored_once_through_outages("/api/v3/topic/orders", b"small", &[b"small"]).await;
+}
+
+#[tokio::test]
+async fn a_large_send_that_its_own_region_fails_to_commit_is_deferred_and_stored_once() {
+    let large = vec![b'z'; 300_000];
+    assert_stored_once_through_outages(TOPIC, &large, &[&large]).await;
+}
+
+#[tokio::test]
+async fn a_batch_that_its_own_region_fails_to_commit_is_deferred_and_stored_once() {
+    let (small, large) = (b"small", vec![b'z'; 300_000]);
+    let batch = batches::body(&[(&[], small), (&[], &large)]);
+    assert_stored_once_through_outages("/r/dev1/api/v3/topic/orders/batch", &batch, &[small, &large]).await;
 }
 
 #[tokio::test]
@@ -479,6 +477,27 @@ async fn a_partly_held_batch_reports_the_parts_that_its_region_stored() {
     let (path, body) = (format!("{TOPIC}/batch"), batches::body(&[(&[], b"1"), (&[], &[b'2'; 2_000])]));
     let results = pair.passing_time(pair.post(ADMIN, &path, &[batches::CONTENT_TYPE], body)).await.ok();
     assert_eq!([0, 1].map(|at| results["results"][at]["status"].clone()), ["sent", "failed"]);
+}
+
+#[tokio::test]
+async fn a_batch_reports_both_its_stored_and_its_held_parts() {
+    let pair = Pair::start(Options { deferred_bytes: Some(1_500), ..Options::default() }).await;
+    sent(&pair.post(ADMIN, TOPIC, &[], "0").await);
+    pair.home_disk.set_outage(HOME, Some(Outage::After { commits: 1, is_stored: false }));
+    // A chunked part is stored after the parts before it.
+    let body = batches::body(&[(&[], b"1"), (&[], b"2"), (&[], &vec![b'3'; 300_000])]);
+    let path = format!("{TOPIC}/batch");
+    let results = pair.passing_time(pair.post(ADMIN, &path, &[batches::CONTENT_TYPE], body)).await.ok();
+    assert_eq!([0, 1, 2].map(|at| results["results"][at]["status"].clone()), ["sent", "deferred", "failed"]);
+}
+
+#[tokio::test]
+async fn a_send_that_a_stopping_neighbour_cannot_hold_waits_for_a_short_outage() {
+    let pair = Pair::with(Proxy::Up).await;
+    sent(&pair.post(ADMIN, TOPIC, &[], "0").await);
+    pair.iad1.engine.shut_down().await;
+    pair.home_disk.set_outage(HOME, Some(Outage::Brief));
+    sent(&pair.post(ADMIN, TOPIC, &[], "1").await);
 }
 
 #[tokio::test]

@@ -1,0 +1,80 @@
+//! Classifies and combines the results of the attempts at a Vercel send that can be deferred.
+
+use axum::body::{Body, to_bytes};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_LENGTH;
+use axum::response::Response;
+use millpond_api::ErrorCode;
+use millpond_api::limits::VERCEL_BATCH_BYTES_MAX;
+use serde_json::{Value, json};
+
+use super::deferred::OUTAGES;
+use super::routing::has_code;
+use crate::error::ApiError;
+use crate::routes::envelope::ERROR_CODE;
+
+pub(super) type Attempt = Result<Response, ApiError>;
+
+/// Combines two failures. Prefers the results of a partly stored batch, then why the send was not deferred, then the
+/// earlier one.
+pub(super) async fn combine(earlier: Attempt, later: Attempt) -> Attempt {
+    match (is_success(&earlier), is_success(&later)) {
+        (true, true) => merge_batches(earlier?, later?).await,
+        (false, true) => later,
+        (false, false) if is_refusal(&later) => later,
+        _ => earlier,
+    }
+}
+
+/// Reports a part as failed only if neither attempt stored it. The caller would otherwise send it a second time.
+async fn merge_batches(earlier: Response, later: Response) -> Attempt {
+    let (mut head, body) = earlier.into_parts();
+    let (earlier, later) = (results_of(body).await?, results_of(later.into_body()).await?);
+    let has_failed = |result: &Value| result["status"] == "failed";
+    let better = |(earlier, later)| if has_failed(&earlier) && !has_failed(&later) { later } else { earlier };
+    let results: Vec<_> = earlier.into_iter().zip(later).map(better).collect();
+    head.headers.remove(CONTENT_LENGTH);
+    Ok(Response::from_parts(head, Body::from(json!({ "results": results }).to_string())))
+}
+
+async fn results_of(body: Body) -> Result<Vec<Value>, ApiError> {
+    let text = to_bytes(body, VERCEL_BATCH_BYTES_MAX).await.unwrap_or_default();
+    let response: Value = serde_json::from_slice(&text).unwrap_or_default();
+    response["results"].as_array().cloned().ok_or_else(|| {
+        let detail = "the batch was stored in part, and another region's response to it is unreadable";
+        ApiError::retryable(ErrorCode::OutcomeUnknown, detail.to_owned())
+    })
+}
+
+/// Returns whether a neighbour has said why it cannot hold the send.
+fn is_refusal(result: &Attempt) -> bool {
+    let codes = [ErrorCode::DeferredLimit, ErrorCode::RegionUnavailable];
+    codes.into_iter().any(|code| failed_with(result, code))
+}
+
+pub(super) fn is_success(result: &Attempt) -> bool {
+    result.as_ref().is_ok_and(|response| response.status().is_success())
+}
+
+/// A batch that succeeded only in part has an error code.
+pub(super) fn is_complete(result: &Attempt) -> bool {
+    is_success(result) && result.as_ref().is_ok_and(|response| !response.headers().contains_key(ERROR_CODE))
+}
+
+/// Returns whether the request itself was refused, whatever the state of its region.
+pub(super) fn is_invalid(result: &Attempt) -> bool {
+    let Ok(response) = result else { return false };
+    // Vercel's API also has 429 for a server that is full, busy or stopping.
+    response.status().is_client_error() && response.status() != StatusCode::TOO_MANY_REQUESTS
+}
+
+pub(super) fn failed_with(result: &Attempt, code: ErrorCode) -> bool {
+    result.as_ref().is_ok_and(|response| has_code(response, code))
+}
+
+/// An error without a code comes from a proxy.
+pub(super) fn is_outage(result: &Attempt) -> bool {
+    let Ok(response) = result else { return true };
+    OUTAGES.into_iter().any(|code| has_code(response, code))
+        || response.status().is_server_error() && !response.headers().contains_key(ERROR_CODE)
+}
