@@ -7,6 +7,7 @@ import { Millpond, RetryAfterError, SnoozeError, TerminalError } from 'millpond'
 import * as v from 'valibot'
 import { z } from 'zod'
 
+import { LoneKeys } from '../dist/tasks/lone-keys.js'
 import { Fetcher } from '../dist/worker/fetcher.js'
 import { collect, useClient } from './support/client.mjs'
 import { startProxy } from './support/proxy.mjs'
@@ -65,6 +66,16 @@ test('a singletonKey without an effect is reported once per task, for one reques
     ['singleton_key', bulk.name]
   ])
   assert.equal(proxy.requests.filter(({ url }) => url.endsWith(`/jobQueues/${single.name}`)).length, 1)
+})
+
+test("the lookup of a singletonKey's policy takes no longer than its call may", async () => {
+  const timeouts = []
+  const request = async () => ({ spec: { policy: 'exclusive' } })
+  const keys = new LoneKeys({ requestTimeoutMs: 3000, deadline: (timeoutMs) => timeouts.push(timeoutMs), request })
+  for (const requestTimeoutMs of [200, undefined, 60_000]) {
+    await keys.noteSent(`queue-${requestTimeoutMs}`, [{ singletonKey: 'k' }], { requestTimeoutMs })
+  }
+  assert.deepEqual(timeouts, [200, 3000, 5000])
 })
 
 test('a wrong option or name throws at once', async (t) => {

@@ -45,7 +45,7 @@ export async function enqueueAll(
       throw handles.length > 0 && error instanceof MillpondError ? afterSending(handles.length, error) : error
     })
     for (const result of results) handles.push(task.handle(result))
-    await registry.loneKeys.noteSent(task.name, fields, options.db)
+    await registry.loneKeys.noteSent(task.name, fields, options)
   }
   return handles
 }

@@ -148,7 +148,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
       const options = cost === undefined ? declared : { ...declared, cost }
       const queues = [this.name, ...linkedQueues(options)]
       const sent = await this.registry.queues.sendTo<Sent>(queues, () => this.queue.send(data, options))
-      const noting = this.registry.loneKeys.noteSent(this.name, [options], given?.db)
+      const noting = this.registry.loneKeys.noteSent(this.name, [options], given ?? {})
       if (noting) await noting
       return this.handle(sent)
     })

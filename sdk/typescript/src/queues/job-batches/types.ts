@@ -1,6 +1,6 @@
 /** The inputs and the status of a batch. */
 
-import type { Db, InTransaction } from '../../transactions/index.js'
+import type { InTransaction } from '../../transactions/index.js'
 import type {
   JobAddress,
   JobState,
@@ -8,6 +8,7 @@ import type {
   NewJob,
   ParentFailure,
   RefusalReason,
+  RequestTimeout,
   SendOptions
 } from '../../wire/types.js'
 import type { Session } from '../../worker/session.js'
@@ -21,7 +22,11 @@ export interface TaskSender {
     excessCost(task: string): number | undefined
   }
   readonly loneKeys: {
-    noteSent(queue: string, jobs: readonly SendOptions[], db: Db | undefined): Promise<void> | undefined
+    noteSent(
+      queue: string,
+      jobs: readonly SendOptions[],
+      call: InTransaction & RequestTimeout
+    ): Promise<void> | undefined
   }
   sending<Result>(send: () => Promise<Result>): Promise<Result>
 }
