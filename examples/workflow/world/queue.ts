@@ -10,6 +10,8 @@ interface Message {
   queueName: string
   headers?: Record<string, string>
   body: string
+  /** Set on a job that only enqueues this message again, under this key. */
+  relayKey?: string
 }
 
 const OPTIONS = {
@@ -26,7 +28,8 @@ const OPTIONS = {
 
 export function createQueue() {
   const millpond = new Millpond()
-  const task = millpond.task('workflow', OPTIONS, async (message: Message, job) => {
+  const task = millpond.task('workflow', OPTIONS, async ({ relayKey, ...message }: Message, job): Promise<void> => {
+    if (relayKey) return void (await task.enqueue(message, { singletonKey: relayKey }))
     // On attempt 1 the runtime assumes an empty event log, and would repeat finished steps. A job that was returned at
     // a shutdown has used no attempt, so the count starts at 2.
     const timeoutSeconds = await deliver(message, { id: job.id, attempt: job.retryCount + 2, signal: job.signal })
@@ -42,9 +45,10 @@ export function createQueue() {
   async function replayAfterStep(message: Message): Promise<void> {
     const { runId, stepId } = JSON.parse(message.body) as { runId?: string; stepId?: string }
     if (!stepId) return
-    // A replay enqueues every pending step, so the steps of a fan-out share one.
-    const debounce = { singletonKey: `${runId}:replay`, debounceDelayMs: 1000 }
-    await task.enqueue({ ...message, body: JSON.stringify({ runId }) }, debounce)
+    // A replay enqueues every pending step, so the steps of a fan-out share one. The debounced job only relays it: a
+    // newer one replaces its retry, and a replay that has started a step must be retried under its own ID.
+    const relay = { ...message, body: JSON.stringify({ runId }), relayKey: `${runId}:replay` }
+    await task.enqueue(relay, { singletonKey: `${runId}:relay`, debounceDelayMs: 1000 })
   }
 
   const send: Queue['queue'] = async (queueName, payload, { headers, idempotencyKey, delaySeconds = 0 } = {}) => {

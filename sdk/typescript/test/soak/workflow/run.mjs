@@ -137,6 +137,26 @@ describe('with two replicas', { concurrency: 3 }, () => {
     assert.deepEqual(await app.outcomeOf(runId), completed(names))
   })
 
+  test('a run survives SIGKILL in a step of one branch, after another branch has ended a step', async (t) => {
+    const holds = Object.fromEntries(['d', 'e', 'f', 'd2'].map((name) => [name, hold(name)]))
+    const respond = (visit) => holds[visit.name]?.respond(visit)
+    const names = [...'abcdef']
+    const app = await deploy(t, postgres, { respond, replicaCount: 1 })
+    const untilActive = (count) =>
+      eventually(`${count} jobs run`, async () => (await jobsOf(app, { states: ['active'] })).length === count)
+    const runId = await app.call('start', 'branches', names)
+    for (const name of ['c2', 'd', 'e', 'f']) await app.replicaIn(name)
+    await untilActive(3)
+    holds.d.release()
+    const replica = await app.replicaIn('d2')
+    await untilActive(3)
+    holds.e.release()
+    await untilActive(2)
+    await replica.stop('SIGKILL')
+    await app.addReplica()
+    assert.deepEqual(await app.outcomeOf(runId), completed(names.map((name) => `${name}2`)))
+  })
+
   test('a sleep that ends while every replica is dead continues on a new one', async (t) => {
     const app = await deploy(t, postgres)
     const runId = await app.call('start', 'nap', '1h')

@@ -34,6 +34,11 @@ export async function fanOut(names) {
   return Promise.all(names.map((name) => visit(name)))
 }
 
+export async function branches(names) {
+  'use workflow'
+  return Promise.all(names.map(async (name) => visit(`${await visit(name)}2`)))
+}
+
 async function write(chunk) {
   'use step'
   const writer = getWritable().getWriter()

@@ -5,9 +5,9 @@ import { defineHandler } from 'nitro'
 import { getRun, resumeHook, start } from 'workflow/api'
 import { getWorld, healthCheck } from 'workflow/runtime'
 
-import { echo, fanOut, hooked, nap, parallel, race, steps, streamed } from '../../workflows/probes.js'
+import { branches, echo, fanOut, hooked, nap, parallel, race, steps, streamed } from '../../workflows/probes.js'
 
-const WORKFLOWS = { fanOut, hooked, nap, parallel, race, steps, streamed }
+const WORKFLOWS = { branches, fanOut, hooked, nap, parallel, race, steps, streamed }
 const ACTIONS = {
   start: async (name, ...args) => (await start(WORKFLOWS[name], args)).runId,
   resume: async (token, value) => (await resumeHook(token, value)).runId,
