@@ -24,8 +24,8 @@ const SENDERS: u64 = 4;
 const WORKERS: u64 = 4;
 const KILLS: u64 = 20;
 const VISIBILITY: Duration = Duration::from_secs(1);
-/// The drain takes seconds. This timeout only detects a hang.
-const DRAIN_MAX: Duration = Duration::from_secs(120);
+/// How long the backlog may stay without shrinking. Its size, and so the whole drain, grows with the kills.
+const STALL_MAX: Duration = Duration::from_secs(120);
 const RESTART_MAX: Duration = Duration::from_secs(60);
 
 #[test]
@@ -154,16 +154,21 @@ impl Run {
 
     fn work(&self, mut random: Random) -> Journal {
         let mut seat = self.seat();
-        let mut drain_begun = None;
+        let mut smallest_backlog = u64::MAX;
+        let mut shrank_at = Instant::now();
         loop {
             let leases = seat.lease(&mut random);
             if self.drains.load(Ordering::SeqCst) {
-                let since = *drain_begun.get_or_insert_with(Instant::now);
                 let counts = seat.retry_until_response(|client, _| client.counts(QUEUE));
                 if leases.is_empty() && counts == Counts::default() {
                     return seat.journal;
                 }
-                assert!(since.elapsed() < DRAIN_MAX, "the queue does not drain: {counts:?}");
+                let backlog = counts.ready + counts.leased + counts.delayed;
+                if backlog < smallest_backlog {
+                    smallest_backlog = backlog;
+                    shrank_at = Instant::now();
+                }
+                assert!(shrank_at.elapsed() < STALL_MAX, "the queue does not drain: {counts:?}");
             }
             // Some leases are left to expire, and some are nacked.
             let kept: Vec<Lease> = leases.into_iter().filter(|_| !random.chance(1)).collect();
