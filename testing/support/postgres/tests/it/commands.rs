@@ -2,8 +2,9 @@
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 
+use millpond_test_postgres::unique_name;
 use millpond_test_wait::eventually;
 
 fn with_postgres() -> Command {
@@ -38,16 +39,41 @@ fn a_missing_command_or_postgres_is_reported() {
     assert!(said.contains("MILLPOND_TEST_POSTGRES_BIN is /nowhere"), "{said}");
 }
 
-#[test]
-fn killing_the_wrapper_removes_its_cluster() {
-    // The command holds the pipe until the end of the test.
+/// Starts a command that runs until its input is closed. Returns the wrapper and the database's URL.
+fn start() -> (Child, String) {
     let mut command = with_postgres();
     command.args(["sh", "-c", "echo $MILLPOND_TEST_STORE; exec cat"]);
     let mut running = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it can be run");
     let mut url = String::new();
     let mut stdout = BufReader::new(running.stdout.take().expect("stdout is a pipe"));
     stdout.read_line(&mut url).expect("stdout can be read");
-    let directory = data_directory(url.trim());
+    (running, url.trim().to_owned())
+}
+
+#[test]
+fn only_schemas_of_exited_processes_are_dropped() {
+    let (mut running, url) = start();
+    let mut ended = Command::new("true").spawn().expect("it can be run");
+    ended.wait().expect("it can be waited for");
+    let live = unique_name();
+    let leftover = live.replace(&format!("_{}_", std::process::id()), &format!("_{}_", ended.id()));
+    let mut client = postgres::Client::connect(&url, postgres::NoTls).expect("it runs");
+    client.batch_execute(&format!("create schema {live}; create schema {leftover}")).expect("they are made");
+    let mut exists = |name: &str| {
+        client
+            .query_opt("select from pg_namespace where nspname = $1", &[&name])
+            .expect("an answer")
+            .is_some()
+    };
+    eventually("the leftover schema is dropped", || !exists(&leftover));
+    assert!(exists(&live) && exists("public"));
+    assert!(running.wait().expect("it can be waited for").success());
+}
+
+#[test]
+fn killing_the_wrapper_removes_its_cluster() {
+    let (mut running, url) = start();
+    let directory = data_directory(&url);
     assert!(directory.exists());
     running.kill().expect("it can be killed");
     running.wait().expect("it can be waited for");
