@@ -7,8 +7,8 @@
 //! | `postgres://…` | its own schema in that database; `with-postgres` provides one |
 //!
 //! A test needs only [`new_store`]. The store is deleted when its last handle is dropped. If the process
-//! exits first, the next test removes a leftover directory, and a leftover schema is removed with its
-//! database. [`TestStore::stored`] reads the stored rows through the store's own reader. An invalid value
+//! exits first, the next test removes a leftover directory, and `with-postgres` drops a leftover
+//! schema. [`TestStore::stored`] reads the stored rows through the store's own reader. An invalid value
 //! panics, so that tests never run on the wrong store.
 
 #![warn(missing_docs)]
