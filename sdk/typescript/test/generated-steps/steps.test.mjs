@@ -65,7 +65,9 @@ class World {
       [],
       'the job is suspended although it has work to do'
     )
-    for (const { kind, name, order, superseded } of this.server.steps) {
+    for (const { kind, name, state, order, superseded } of this.server.steps) {
+      // A call that has won by failing gets no order until something depends on it, so that a manual retry reopens it.
+      if (kind === 'call' && (state === 'failed' || state === 'timed_out') && run.hasSeen(name)) continue
       if ((kind === 'wait' || kind === 'call') && run.lost.has(name))
         assert.ok(order || superseded, `${name} has lost, but is still open`)
     }
@@ -130,6 +132,10 @@ class Run {
       throw error
     }
     return promise.then((value) => see(JSON.stringify(value)) ?? value, seeError)
+  }
+
+  hasSeen(site) {
+    return this.#seen.some((event) => event.site === site)
   }
 
   async race(site, promises) {
@@ -269,4 +275,14 @@ test('a handler takes one path, however often its job is suspended, retried or m
   const { MILLPOND_TEST_HANDLERS = 500, MILLPOND_TEST_SEED = 1 } = process.env
   const property = fc.asyncProperty(cases, (given) => new World(given).workJob())
   await fc.assert(property, { numRuns: Number(MILLPOND_TEST_HANDLERS), seed: Number(MILLPOND_TEST_SEED) })
+})
+
+test('a step that loses to the timeout of a call does not run again after a suspension', async () => {
+  const slow = { type: 'step', takesMs: [1500], failures: 0 }
+  const call = { type: 'call', children: [{ ms: DAY }], timeoutMs: 50 }
+  const branches = [[{ type: 'sleep', ms: DAY }], [{ type: 'first', calls: [slow, call] }]]
+  const world = new World({ body: [{ type: 'parallel', by: 'allSettled', branches }], faults: [], latenciesMs: [0] })
+  await world.workJob()
+  assert.equal(world.server.state, 'completed')
+  assert.deepEqual([...world.tries.values()], [1])
 })
