@@ -1,5 +1,7 @@
 //! Classifies and combines the results of the attempts at a Vercel send that can be deferred.
 
+use std::time::Duration;
+
 use axum::body::{Body, to_bytes};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_LENGTH;
@@ -7,11 +9,15 @@ use axum::response::Response;
 use millpond_api::ErrorCode;
 use millpond_api::limits::VERCEL_BATCH_BYTES_MAX;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::deferred::OUTAGES;
 use super::routing::has_code;
 use crate::error::ApiError;
 use crate::routes::envelope::ERROR_CODE;
+
+/// How long the rest of a response may take once it has begun.
+const READ_MAX: Duration = Duration::from_secs(5);
 
 pub(super) type Attempt = Result<Response, ApiError>;
 
@@ -29,21 +35,25 @@ pub(super) async fn combine(earlier: Attempt, later: Attempt) -> Attempt {
 /// Reports a part as failed only if neither attempt stored it. The caller would otherwise send it a second time.
 async fn merge_batches(earlier: Response, later: Response) -> Attempt {
     let (mut head, body) = earlier.into_parts();
-    let (earlier, later) = (results_of(body).await?, results_of(later.into_body()).await?);
     let has_failed = |result: &Value| result["status"] == "failed";
     let better = |(earlier, later)| if has_failed(&earlier) && !has_failed(&later) { later } else { earlier };
-    let results: Vec<_> = earlier.into_iter().zip(later).map(better).collect();
+    let results = match (results_of(body).await, results_of(later.into_body()).await) {
+        (Some(earlier), Some(later)) => earlier.into_iter().zip(later).map(better).collect(),
+        (Some(only), None) | (None, Some(only)) => only,
+        (None, None) => {
+            let detail = "the batch was stored in part, and the other regions' responses are unreadable";
+            return Err(ApiError::retryable(ErrorCode::OutcomeUnknown, detail.to_owned()));
+        }
+    };
     head.headers.remove(CONTENT_LENGTH);
     Ok(Response::from_parts(head, Body::from(json!({ "results": results }).to_string())))
 }
 
-async fn results_of(body: Body) -> Result<Vec<Value>, ApiError> {
-    let text = to_bytes(body, VERCEL_BATCH_BYTES_MAX).await.unwrap_or_default();
-    let response: Value = serde_json::from_slice(&text).unwrap_or_default();
-    response["results"].as_array().cloned().ok_or_else(|| {
-        let detail = "the batch was stored in part, and another region's response to it is unreadable";
-        ApiError::retryable(ErrorCode::OutcomeUnknown, detail.to_owned())
-    })
+/// Returns nothing if the body is cut off or stalls.
+async fn results_of(body: Body) -> Option<Vec<Value>> {
+    let text = timeout(READ_MAX, to_bytes(body, VERCEL_BATCH_BYTES_MAX)).await.ok()?.ok()?;
+    let response: Value = serde_json::from_slice(&text).ok()?;
+    response["results"].as_array().cloned()
 }
 
 /// Returns whether a neighbour has said why it cannot hold the send.
@@ -77,4 +87,24 @@ pub(super) fn is_outage(result: &Attempt) -> bool {
     let Ok(response) = result else { return true };
     OUTAGES.into_iter().any(|code| has_code(response, code))
         || response.status().is_server_error() && !response.headers().contains_key(ERROR_CODE)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::stream;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_response_that_is_cut_off_or_stalls_hides_no_stored_part() {
+        let results = json!([{ "status": "sent" }, { "status": "failed" }]);
+        let whole = || Body::from(json!({ "results": results }).to_string());
+        let cut_off = || Body::from(r#"{"results":["#);
+        let stalled = || Body::from_stream(stream::pending::<std::io::Result<Vec<u8>>>());
+        for (earlier, later) in [(whole(), cut_off()), (whole(), stalled()), (stalled(), whole())] {
+            let combined = combine(Ok(Response::new(earlier)), Ok(Response::new(later))).await;
+            let body = combined.expect("one response is readable").into_body();
+            assert_eq!(json!(results_of(body).await), results);
+        }
+    }
 }
