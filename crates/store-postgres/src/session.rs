@@ -232,7 +232,7 @@ async fn connect(
 /// Returns the settings that every connection relies on. They force index scans, so that a table's actual or
 /// estimated size cannot turn bounded work into a full scan. Where settings cannot force a plan, the
 /// statement's form does (`keyed.rs`). A statement's keys are distinct, so memoizing their lookups would only cost time.
-/// Newer settings are set only where they exist, so that a PostgreSQL that is too old reaches the version check.
+/// Settings that PostgreSQL 12 lacks are set only where they exist, so that it and 13 reach the version check.
 pub(crate) fn preparation(schema: &str) -> String {
     let schema = quoted(schema);
     format!(
@@ -240,11 +240,10 @@ pub(crate) fn preparation(schema: &str) -> String {
          set lock_timeout = '10s'; set idle_in_transaction_session_timeout = '30s'; set statement_timeout = 0; \
          set plan_cache_mode = force_generic_plan; set enable_seqscan = off; set enable_bitmapscan = off; \
          set enable_hashjoin = off; set enable_mergejoin = off; set enable_sort = off; \
-         set enable_incremental_sort = off; set jit = off; \
-         set client_min_messages = warning; \
+         set jit = off; set client_min_messages = warning; \
          select set_config('synchronous_commit', 'on', false) where current_setting('synchronous_commit') = 'off'; \
-         select set_config(name, '0', false) \
-         from unnest(array['enable_memoize', 'idle_session_timeout', 'transaction_timeout']) name \
+         select set_config(name, '0', false) from unnest(array[ \
+         'enable_incremental_sort', 'enable_memoize', 'idle_session_timeout', 'transaction_timeout']) name \
          where current_setting(name, true) is not null"
     )
 }
