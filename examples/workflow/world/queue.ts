@@ -45,7 +45,7 @@ export function createQueue() {
   async function replayAfterStep(message: Message): Promise<void> {
     const { runId, stepId } = JSON.parse(message.body) as { runId?: string; stepId?: string }
     if (!stepId) return
-    // A replay enqueues every pending step, so the steps of a fan-out share one. The debounced job only relays it: a
+    // A replay enqueues every pending step, so steps that end together share one. The debounced job only relays it: a
     // newer one replaces its retry, and a replay that has started a step must be retried under its own ID.
     const relay = { ...message, body: JSON.stringify({ runId }), relayKey: `${runId}:replay` }
     await task.enqueue(relay, { singletonKey: `${runId}:relay`, debounceDelayMs: 1000 })
