@@ -37,9 +37,9 @@ const SCALARS: [&str; 19] = [
     "usize",
     "std::time::Duration",
 ];
-/// Types of dependencies that are shared between calls, and were checked to be at most 16 bytes: chrono's date, and the
-/// table entries of unicode-normalization.
-const SMALL_TYPES: [&str; 2] = ["naive::date::NaiveDate", "KV"];
+/// Types of dependencies that are shared between calls, and were checked to be at most 16 bytes: chrono's date, the
+/// table entries of unicode-normalization, and the state ID of regex-automata.
+const SMALL_TYPES: [&str; 3] = ["naive::date::NaiveDate", "KV", "util::primitives::StateID"];
 
 /// Scans files written by `rustc --emit=mir`, and prints each suspect call.
 pub(crate) fn run(paths: &[String]) -> ExitCode {
