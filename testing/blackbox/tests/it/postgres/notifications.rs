@@ -29,16 +29,21 @@ fn sql_sends_are_found_by_polling_when_notifications_are_lost() {
     let mut client = server.client();
     client.create_queue(QUEUE, json!({})).expect("the queue is made");
     let mut session = world.session();
-    for round in 0..ROUNDS {
+    let lost = || {
+        relay.lost_channels().iter().filter(|channel| !channel.starts_with("millpond_relay_")).count() as u64
+    };
+    // A send does not notify if the server has woken since it was seen asleep, so that round does not count.
+    let mut round = 0;
+    while lost() < ROUNDS {
+        assert!(round < 5 * ROUNDS, "only {} of {round} sends notified", lost());
         until_asleep(&mut session);
         session.batch_execute(&format!("select millpond.send('{QUEUE}', '{round}')")).expect("it is sent");
         until(&0, || Ok(number(&mut session, "select count(*) from millpond.intake")));
         let came = take(&mut client, LONG);
         assert_eq!(came.event["data"], round);
+        round += 1;
+        assert!(lost() <= round, "{round} sends notified {} times", lost());
     }
-    let of_intake =
-        relay.lost_channels().into_iter().filter(|channel| !channel.starts_with("millpond_relay_"));
-    assert_eq!(of_intake.count() as u64, ROUNDS, "each was notified of");
 }
 
 #[test]
