@@ -222,7 +222,14 @@ async fn a_rollback_ends_with_the_limit_of_the_surviving_worker() {
     assert_eq!(declare(&jobs, Some(OLD), "apply", 1).await, 1);
     assert_eq!(declare(&jobs, Some(NEW), "apply", 2).await, 2);
     assert_eq!(declare(&jobs, Some(OLD), "renew", 1).await, 2);
-    jobs.pass(60).await;
+    // After a minute without a request the environment may close, which counts as a restart.
+    jobs.pass(26).await;
+    assert_eq!(declare(&jobs, Some(OLD), "renew", 1).await, 1);
+
+    assert_eq!(declare(&jobs, Some(NEW), "apply", 2).await, 2);
+    let jobs = jobs.restart(60).await;
+    assert_eq!(declare(&jobs, Some(OLD), "renew", 1).await, 2);
+    jobs.pass(26).await;
     assert_eq!(declare(&jobs, Some(OLD), "renew", 1).await, 1);
 }
 
