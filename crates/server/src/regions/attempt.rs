@@ -32,7 +32,7 @@ pub(super) async fn combine(earlier: Attempt, later: Attempt) -> Attempt {
     }
 }
 
-/// Reports a part as failed only if neither attempt stored it. The caller would otherwise send it a second time.
+/// Reports a part as failed only if neither attempt is known to have stored it. The caller will send it again.
 async fn merge_batches(earlier: Response, later: Response) -> Attempt {
     let (mut head, body) = earlier.into_parts();
     let has_failed = |result: &Value| result["status"] == "failed";

@@ -9,6 +9,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::HeaderValue;
+use axum::http::header::ACCEPT_ENCODING;
 use axum::http::request::Parts;
 use axum::response::Response;
 use http_body::Body as _;
@@ -93,6 +94,8 @@ impl Regions {
 impl DeferrableSend<'_> {
     async fn run(mut self, home: Place<'_>, fallbacks: &[Place<'_>]) -> Attempt {
         let is_first_server = assign_id(self.app, &mut self.parts)?;
+        // The results of a batch are read here, so a proxy must not compress them.
+        self.parts.headers.remove(ACCEPT_ENCODING);
         self.parts.headers.insert(DEFERRABLE, HeaderValue::from_static("true"));
         let first = self.attempt_in_time(home).await;
         self.parts.headers.remove(DEFERRABLE);

@@ -1,13 +1,19 @@
 //! Two regions: `iad1` forwards to `fra1`, which is behind a proxy that the tests break.
 
+mod database_outages;
+
+use std::io::Write as _;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, Bytes};
+use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::Request;
-use axum::http::{Method, StatusCode};
-use axum::response::IntoResponse as _;
+use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH};
+use axum::http::{HeaderValue, Method, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use futures_util::stream;
 use millpond_api::name::EnvironmentName;
 use millpond_api::time;
@@ -23,7 +29,7 @@ use tower::ServiceExt as _;
 
 use super::{GROUP, Message, PARTS, batches, error, messages, sent};
 use crate::access::ADMIN;
-use crate::gate::{GatedDisk, Outage};
+use crate::gate::GatedDisk;
 use crate::harness::{HOME, ManualClock, Reply, Server, refused};
 
 const TOPIC: &str = "/r/fra1/api/v3/topic/orders";
@@ -39,6 +45,8 @@ enum Proxy {
     LosesResponse,
     /// Passes everything back to `iad1`.
     Backup,
+    /// Compresses the response to a request that allows it.
+    Compresses,
 }
 
 struct Pair {
@@ -97,9 +105,23 @@ fn proxy(state: Arc<Mutex<Proxy>>, home: Router, backup: Router) -> Router {
                 *state.lock().expect("no panic") = Proxy::Down;
                 StatusCode::BAD_GATEWAY.into_response()
             }
-            Proxy::Up | Proxy::LosesResponse => home.oneshot(request).await.into_response(),
+            Proxy::Compresses if request.headers().contains_key(ACCEPT_ENCODING) => {
+                compressed(home.oneshot(request).await.into_response()).await
+            }
+            Proxy::Up | Proxy::LosesResponse | Proxy::Compresses => {
+                home.oneshot(request).await.into_response()
+            }
         }
     })
+}
+
+async fn compressed(response: Response) -> Response {
+    let (mut head, body) = response.into_parts();
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(&to_bytes(body, usize::MAX).await.expect("it is whole")).expect("it is in memory");
+    head.headers.remove(CONTENT_LENGTH);
+    head.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    Response::from_parts(head, encoder.finish().expect("it is in memory").into())
 }
 
 fn serve(listener: TcpListener, router: Router, server: &Server) {
@@ -378,133 +400,6 @@ async fn each_valid_part_of_a_batch_is_deferred_and_stored_once() {
         pair.recover_after(60).await;
         assert!(pair.payloads().await == [&[][..], &large]);
     }
-}
-
-/// Starts an outage at each commit of a send in turn, once before that commit is stored and once after.
-async fn assert_stored_once_through_outages(path: &str, body: &[u8], payloads: &[&[u8]]) {
-    for is_stored in [false, true] {
-        for commits in 0.. {
-            let pair = Pair::start(Options { knows_neighbour: true, ..Options::default() }).await;
-            assert_eq!(pair.receive(&[]).await, []);
-            let outage = Outage::After { commits, is_stored };
-            pair.home_disk.set_outage(HOME, Some(outage));
-            let reply = pair.post_home(ADMIN, path, body.to_vec()).await;
-            let has_started = pair.home_disk.is_down(HOME);
-            pair.home_disk.set_outage(HOME, None);
-            let text = reply.json().to_string();
-            assert!(reply.status.is_success() && !text.contains("failed"), "{path}, {outage:?}: {text}");
-            eventually_async("nothing is held", async || {
-                pair.pass(1);
-                pair.listed().await["deferred_count"] == 0
-            })
-            .await;
-            assert!(pair.payloads().await == payloads, "{path}, {outage:?}");
-            assert!(commits > 0 || text.contains("deferred"), "{path}, {outage:?}: {text}");
-            if !has_started {
-                break;
-            }
-        }
-    }
-}
-
-#[tokio::test]
-async fn a_send_that_its_own_region_fails_to_commit_is_deferred_and_stored_once() {
-    assert_stored_once_through_outages("/api/v3/topic/orders", b"small", &[b"small"]).await;
-}
-
-#[tokio::test]
-async fn a_large_send_that_its_own_region_fails_to_commit_is_deferred_and_stored_once() {
-    let large = vec![b'z'; 300_000];
-    assert_stored_once_through_outages(TOPIC, &large, &[&large]).await;
-}
-
-#[tokio::test]
-async fn a_batch_that_its_own_region_fails_to_commit_is_deferred_and_stored_once() {
-    let (small, large) = (b"small", vec![b'z'; 300_000]);
-    let batch = batches::body(&[(&[], small), (&[], &large)]);
-    assert_stored_once_through_outages("/r/dev1/api/v3/topic/orders/batch", &batch, &[small, &large]).await;
-}
-
-#[tokio::test]
-async fn a_send_that_no_neighbour_defers_fails_with_the_cause() {
-    for (never_defers, cause) in [(false, "cannot defer the send"), (true, "unknown")] {
-        let pair = Pair::start(Options { knows_neighbour: true, never_defers, ..Options::default() }).await;
-        let [_, key] = pair.key(HOME, "events:publish", never_defers).await;
-        sent(&pair.post_home(&key, TOPIC, b"1".to_vec()).await);
-        pair.home_disk.set_outage(HOME, Some(Outage::After { commits: 0, is_stored: false }));
-        let (status, text) = error(&pair.passing_time(pair.post_home(&key, TOPIC, b"2".to_vec())).await);
-        assert!(status == 500 && text.contains(cause), "{text}");
-        assert_eq!(pair.listed().await["deferred_count"], 0);
-    }
-}
-
-#[tokio::test]
-async fn a_send_that_cannot_be_deferred_waits_for_a_short_outage_and_is_no_duplicate() {
-    for is_direct in [false, true] {
-        let pair = Pair::start(Options { knows_neighbour: true, ..Options::default() }).await;
-        let [_, key] = pair.key(HOME, "events:publish", false).await;
-        assert_eq!(pair.receive(&[]).await, []);
-        pair.home_disk.set_outage(HOME, Some(Outage::Brief));
-        let send = async {
-            if is_direct {
-                pair.post_home(&key, TOPIC, b"1".to_vec()).await
-            } else {
-                pair.post(&key, TOPIC, &[], "1").await
-            }
-        };
-        let id = sent(&send.await);
-        let found = pair.receive(&[]).await;
-        assert_eq!(found.iter().map(|message| &message.id).collect::<Vec<_>>(), [&id]);
-    }
-}
-
-#[tokio::test]
-async fn a_partly_stored_batch_that_cannot_be_deferred_keeps_its_results() {
-    let pair = Pair::with(Proxy::Up).await;
-    let [_, key] = pair.key(HOME, "events:publish", false).await;
-    sent(&pair.post(&key, TOPIC, &[], "0").await);
-    pair.home_disk.set_outage(HOME, Some(Outage::After { commits: 1, is_stored: false }));
-    let (path, body) = (format!("{TOPIC}/batch"), batches::body(&[(&[], b"1"), (&[], b"2")]));
-    let results = pair.passing_time(pair.post(&key, &path, &[batches::CONTENT_TYPE], body)).await.ok();
-    assert_eq!([0, 1].map(|at| results["results"][at]["status"].clone()), ["sent", "failed"]);
-}
-
-#[tokio::test]
-async fn a_partly_held_batch_reports_the_parts_that_its_region_stored() {
-    let pair = Pair::start(Options { deferred_bytes: Some(1_500), ..Options::default() }).await;
-    sent(&pair.post(ADMIN, TOPIC, &[], "0").await);
-    pair.home_disk.set_outage(HOME, Some(Outage::After { commits: 1, is_stored: false }));
-    let (path, body) = (format!("{TOPIC}/batch"), batches::body(&[(&[], b"1"), (&[], &[b'2'; 2_000])]));
-    let results = pair.passing_time(pair.post(ADMIN, &path, &[batches::CONTENT_TYPE], body)).await.ok();
-    assert_eq!([0, 1].map(|at| results["results"][at]["status"].clone()), ["sent", "failed"]);
-}
-
-#[tokio::test]
-async fn a_batch_reports_both_its_stored_and_its_held_parts() {
-    let pair = Pair::start(Options { deferred_bytes: Some(1_500), ..Options::default() }).await;
-    sent(&pair.post(ADMIN, TOPIC, &[], "0").await);
-    pair.home_disk.set_outage(HOME, Some(Outage::After { commits: 1, is_stored: false }));
-    // A chunked part is stored after the parts before it.
-    let body = batches::body(&[(&[], b"1"), (&[], b"2"), (&[], &vec![b'3'; 300_000])]);
-    let path = format!("{TOPIC}/batch");
-    let results = pair.passing_time(pair.post(ADMIN, &path, &[batches::CONTENT_TYPE], body)).await.ok();
-    assert_eq!([0, 1, 2].map(|at| results["results"][at]["status"].clone()), ["sent", "deferred", "failed"]);
-}
-
-#[tokio::test]
-async fn a_send_that_a_stopping_neighbour_cannot_hold_waits_for_a_short_outage() {
-    let pair = Pair::with(Proxy::Up).await;
-    sent(&pair.post(ADMIN, TOPIC, &[], "0").await);
-    pair.iad1.engine.shut_down().await;
-    pair.home_disk.set_outage(HOME, Some(Outage::Brief));
-    sent(&pair.post(ADMIN, TOPIC, &[], "1").await);
-}
-
-#[tokio::test]
-async fn an_invalid_send_is_refused_as_such_when_its_region_has_just_failed() {
-    let pair = Pair::with(Proxy::Up).await;
-    pair.set(Proxy::Down);
-    assert_eq!(pair.post(ADMIN, TOPIC, &[("vqs-delay-seconds", "x")], "1").await.status, 400);
 }
 
 #[tokio::test]

@@ -35,7 +35,7 @@ fn sql_sends_are_found_by_polling_when_notifications_are_lost() {
     // A send does not notify if the server has woken since it was seen asleep, so that round does not count.
     let mut round = 0;
     while lost() < ROUNDS {
-        assert!(round < 5 * ROUNDS, "only {} of {round} sends notified", lost());
+        assert!(round < 2 * ROUNDS, "only {} of {round} sends notified", lost());
         until_asleep(&mut session);
         session.batch_execute(&format!("select millpond.send('{QUEUE}', '{round}')")).expect("it is sent");
         until(&0, || Ok(number(&mut session, "select count(*) from millpond.intake")));
