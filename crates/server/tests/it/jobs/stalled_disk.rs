@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millpond_runtime::{Engine, EngineSettings};
-use millpond_test_stores::new_store;
+use millpond_test_stores::{Kind, new_store};
 use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
@@ -80,7 +80,9 @@ async fn separate_clients_share_the_next_commits_in_their_order() {
         assert_succeeds(client).await;
     }
     let commits = engine.stats().commits - before;
-    assert!(commits <= 3, "two fill the pipeline and one takes the rest, but there were {commits}");
+    // Two fill the pipeline and one takes the rest. Sends whose intake read began before it was full get their own.
+    let most = if matches!(Kind::of_tests(), Kind::Postgres(_)) { 4 } else { 3 };
+    assert!(commits <= most, "there were {commits} commits");
     assert_eq!(jobs.fetch().await, Value::from_iter(0..CLIENTS));
 }
 
