@@ -45,8 +45,8 @@ enum Proxy {
     LosesResponse,
     /// Passes everything back to `iad1`.
     Backup,
-    /// Compresses the response to a request that allows it.
-    Compresses,
+    /// Passes every health check, as if the next one were still to come.
+    SeemsReady,
 }
 
 struct Pair {
@@ -105,12 +105,11 @@ fn proxy(state: Arc<Mutex<Proxy>>, home: Router, backup: Router) -> Router {
                 *state.lock().expect("no panic") = Proxy::Down;
                 StatusCode::BAD_GATEWAY.into_response()
             }
-            Proxy::Compresses if request.headers().contains_key(ACCEPT_ENCODING) => {
+            Proxy::SeemsReady if request.uri().path().ends_with("/readyz") => "{}".into_response(),
+            _ if request.headers().contains_key(ACCEPT_ENCODING) => {
                 compressed(home.oneshot(request).await.into_response()).await
             }
-            Proxy::Up | Proxy::LosesResponse | Proxy::Compresses => {
-                home.oneshot(request).await.into_response()
-            }
+            _ => home.oneshot(request).await.into_response(),
         }
     })
 }

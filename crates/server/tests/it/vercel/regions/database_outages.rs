@@ -8,6 +8,11 @@ use crate::gate::Outage;
 use crate::harness::HOME;
 use crate::vercel::{batches, error, sent};
 
+/// Keeps `iad1` from noticing the outage, after which it would no longer wait for a response from `fra1`.
+fn unnoticed() -> Options {
+    Options { proxy: Proxy::SeemsReady, ..Options::default() }
+}
+
 /// Starts an outage at each commit of a send in turn, once before that commit is stored and once after.
 async fn assert_stored_once_through_outages(path: &str, body: &[u8], payloads: &[&[u8]]) {
     for is_stored in [false, true] {
@@ -69,7 +74,7 @@ async fn a_send_that_no_neighbour_defers_fails_with_the_cause() {
 #[tokio::test]
 async fn a_send_that_cannot_be_deferred_waits_for_a_short_outage_and_is_no_duplicate() {
     for is_direct in [false, true] {
-        let pair = Pair::start(Options { knows_neighbour: true, ..Options::default() }).await;
+        let pair = Pair::start(Options { knows_neighbour: true, ..unnoticed() }).await;
         let [_, key] = pair.key(HOME, "events:publish", false).await;
         assert_eq!(pair.receive(&[]).await, []);
         pair.home_disk.set_outage(HOME, Some(Outage::Brief));
@@ -88,7 +93,7 @@ async fn a_send_that_cannot_be_deferred_waits_for_a_short_outage_and_is_no_dupli
 
 #[tokio::test]
 async fn a_partly_stored_batch_that_cannot_be_deferred_keeps_its_results() {
-    let pair = Pair::with(Proxy::Up).await;
+    let pair = Pair::start(unnoticed()).await;
     let [_, key] = pair.key(HOME, "events:publish", false).await;
     sent(&pair.post(&key, TOPIC, &[], "0").await);
     pair.home_disk.set_outage(HOME, Some(Outage::After { commits: 1, is_stored: false }));
@@ -99,7 +104,7 @@ async fn a_partly_stored_batch_that_cannot_be_deferred_keeps_its_results() {
 
 #[tokio::test]
 async fn a_partly_held_batch_reports_the_parts_that_its_region_stored() {
-    let pair = Pair::start(Options { deferred_bytes: Some(1_500), ..Options::default() }).await;
+    let pair = Pair::start(Options { deferred_bytes: Some(1_500), ..unnoticed() }).await;
     sent(&pair.post(ADMIN, TOPIC, &[], "0").await);
     pair.home_disk.set_outage(HOME, Some(Outage::After { commits: 1, is_stored: false }));
     let (path, body) = (format!("{TOPIC}/batch"), batches::body(&[(&[], b"1"), (&[], &[b'2'; 2_000])]));
@@ -109,27 +114,21 @@ async fn a_partly_held_batch_reports_the_parts_that_its_region_stored() {
 
 #[tokio::test]
 async fn a_batch_reports_both_its_stored_and_its_held_parts() {
-    for proxy in [Proxy::Up, Proxy::Compresses] {
-        let pair = Pair::start(Options { proxy, deferred_bytes: Some(1_500), ..Options::default() }).await;
-        sent(&pair.post(ADMIN, TOPIC, &[], "0").await);
-        pair.home_disk.set_outage(HOME, Some(Outage::After { commits: 1, is_stored: false }));
-        // A chunked part is stored after the parts before it.
-        let body = batches::body(&[(&[], b"1"), (&[], b"2"), (&[], &vec![b'3'; 300_000])]);
-        let (path, headers) =
-            (format!("{TOPIC}/batch"), [batches::CONTENT_TYPE, ("accept-encoding", "gzip")]);
-        let reply = pair.passing_time(pair.post(ADMIN, &path, &headers, body)).await;
-        assert_eq!(reply.header("content-encoding"), "");
-        let results = reply.ok();
-        assert_eq!(
-            [0, 1, 2].map(|at| results["results"][at]["status"].clone()),
-            ["sent", "deferred", "failed"]
-        );
-    }
+    let pair = Pair::start(Options { deferred_bytes: Some(1_500), ..unnoticed() }).await;
+    sent(&pair.post(ADMIN, TOPIC, &[], "0").await);
+    pair.home_disk.set_outage(HOME, Some(Outage::After { commits: 1, is_stored: false }));
+    // A chunked part is stored after the parts before it.
+    let body = batches::body(&[(&[], b"1"), (&[], b"2"), (&[], &vec![b'3'; 300_000])]);
+    let (path, headers) = (format!("{TOPIC}/batch"), [batches::CONTENT_TYPE, ("accept-encoding", "gzip")]);
+    let reply = pair.passing_time(pair.post(ADMIN, &path, &headers, body)).await;
+    assert_eq!(reply.header("content-encoding"), "");
+    let results = reply.ok();
+    assert_eq!([0, 1, 2].map(|at| results["results"][at]["status"].clone()), ["sent", "deferred", "failed"]);
 }
 
 #[tokio::test]
 async fn a_send_that_a_stopping_neighbour_cannot_hold_waits_for_a_short_outage() {
-    let pair = Pair::with(Proxy::Up).await;
+    let pair = Pair::start(unnoticed()).await;
     sent(&pair.post(ADMIN, TOPIC, &[], "0").await);
     pair.iad1.engine.shut_down().await;
     pair.home_disk.set_outage(HOME, Some(Outage::Brief));
