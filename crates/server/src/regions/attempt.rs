@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, Bytes, to_bytes};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_LENGTH;
+use axum::http::response::Parts;
 use axum::response::Response;
 use millpond_api::ErrorCode;
 use millpond_api::limits::VERCEL_BATCH_BYTES_MAX;
@@ -21,6 +22,19 @@ const READ_MAX: Duration = Duration::from_secs(5);
 
 pub(super) type Attempt = Result<Response, ApiError>;
 
+/// Waits for the whole of a successful response. One that the caller could not read has an unknown outcome.
+pub(super) async fn read_whole(result: Attempt) -> Attempt {
+    if !is_success(&result) {
+        return result;
+    }
+    let is_partial = !is_complete(&result);
+    let (head, body) = result?.into_parts();
+    match read(body).await.filter(|text| !is_partial || results_in(text).is_some()) {
+        Some(text) => Ok(Response::from_parts(head, Body::from(text))),
+        None => Err(unknown("another region's response is unreadable")),
+    }
+}
+
 /// Combines two failures. Prefers the results of a partly stored batch, then why the send was not deferred, then the
 /// earlier one.
 pub(super) async fn combine(earlier: Attempt, later: Attempt) -> Attempt {
@@ -34,26 +48,58 @@ pub(super) async fn combine(earlier: Attempt, later: Attempt) -> Attempt {
 
 /// Reports a part as failed only if neither attempt is known to have stored it. The caller will send it again.
 async fn merge_batches(earlier: Response, later: Response) -> Attempt {
-    let (mut head, body) = earlier.into_parts();
+    let ((head, earlier), (_, later)) = (split_batch(earlier).await?, split_batch(later).await?);
     let has_failed = |result: &Value| result["status"] == "failed";
     let better = |(earlier, later)| if has_failed(&earlier) && !has_failed(&later) { later } else { earlier };
-    let results = match (results_of(body).await, results_of(later.into_body()).await) {
-        (Some(earlier), Some(later)) => earlier.into_iter().zip(later).map(better).collect(),
-        (Some(only), None) | (None, Some(only)) => only,
-        (None, None) => {
-            let detail = "the batch was stored in part, and the other regions' responses are unreadable";
-            return Err(ApiError::retryable(ErrorCode::OutcomeUnknown, detail.to_owned()));
-        }
-    };
+    let results: Vec<_> = earlier.into_iter().zip(later).map(better).collect();
+    Ok(join_batch(head, &results))
+}
+
+/// Restates the failure of a send, or of its parts, that one of its attempts may have stored.
+pub(super) async fn as_uncertain(result: Attempt) -> Attempt {
+    if is_complete(&result) || is_invalid(&result) || !is_success(&result) && is_uncertain(&result) {
+        return result;
+    }
+    let response = result.map_err(|error| unknown(&error.problem("").detail))?;
+    let status = response.status();
+    if !status.is_success() {
+        let refusal = read(response.into_body()).await.and_then(|text| json_in(&text)).unwrap_or_default();
+        return Err(unknown(refusal["error"].as_str().unwrap_or(status.as_str())));
+    }
+    let (head, mut results) = split_batch(response).await?;
+    for failed in results.iter_mut().filter(|result| result["retryable"] == true) {
+        failed["statusCode"] = StatusCode::INTERNAL_SERVER_ERROR.as_u16().into();
+        failed["error"] = unknown(failed["error"].as_str().unwrap_or_default()).problem("").detail.into();
+    }
+    Ok(join_batch(head, &results))
+}
+
+fn unknown(cause: &str) -> ApiError {
+    ApiError::retryable(ErrorCode::OutcomeUnknown, format!("the send may have been stored: {cause}"))
+}
+
+async fn split_batch(response: Response) -> Result<(Parts, Vec<Value>), ApiError> {
+    let (head, body) = response.into_parts();
+    let results = read(body).await.and_then(|text| results_in(&text));
+    Ok((head, results.ok_or_else(|| ApiError::internal("the results of a batch were not read whole"))?))
+}
+
+fn join_batch(mut head: Parts, results: &[Value]) -> Response {
     head.headers.remove(CONTENT_LENGTH);
-    Ok(Response::from_parts(head, Body::from(json!({ "results": results }).to_string())))
+    Response::from_parts(head, Body::from(json!({ "results": results }).to_string()))
 }
 
 /// Returns nothing if the body is cut off or stalls.
-async fn results_of(body: Body) -> Option<Vec<Value>> {
-    let text = timeout(READ_MAX, to_bytes(body, VERCEL_BATCH_BYTES_MAX)).await.ok()?.ok()?;
-    let response: Value = serde_json::from_slice(&text).ok()?;
-    response["results"].as_array().cloned()
+async fn read(body: Body) -> Option<Bytes> {
+    timeout(READ_MAX, to_bytes(body, VERCEL_BATCH_BYTES_MAX)).await.ok()?.ok()
+}
+
+fn json_in(text: &[u8]) -> Option<Value> {
+    serde_json::from_slice(text).ok()
+}
+
+fn results_in(text: &[u8]) -> Option<Vec<Value>> {
+    json_in(text)?["results"].as_array().cloned()
 }
 
 /// Returns whether a neighbour has said why it cannot hold the send.
@@ -82,11 +128,21 @@ pub(super) fn failed_with(result: &Attempt, code: ErrorCode) -> bool {
     result.as_ref().is_ok_and(|response| has_code(response, code))
 }
 
-/// An error without a code comes from a proxy.
 pub(super) fn is_outage(result: &Attempt) -> bool {
     let Ok(response) = result else { return true };
-    OUTAGES.into_iter().any(|code| has_code(response, code))
-        || response.status().is_server_error() && !response.headers().contains_key(ERROR_CODE)
+    OUTAGES.into_iter().any(|code| has_code(response, code)) || is_proxy_error(response)
+}
+
+/// Returns whether an attempt may have stored more than it reports.
+pub(super) fn is_uncertain(result: &Attempt) -> bool {
+    match result {
+        Ok(response) => has_code(response, ErrorCode::OutcomeUnknown) || is_proxy_error(response),
+        Err(error) => error.code() == ErrorCode::OutcomeUnknown,
+    }
+}
+
+fn is_proxy_error(response: &Response) -> bool {
+    response.status().is_server_error() && !response.headers().contains_key(ERROR_CODE)
 }
 
 #[cfg(test)]
@@ -96,15 +152,11 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_response_that_is_cut_off_or_stalls_hides_no_stored_part() {
-        let results = json!([{ "status": "sent" }, { "status": "failed" }]);
-        let whole = || Body::from(json!({ "results": results }).to_string());
-        let cut_off = || Body::from(r#"{"results":["#);
-        let stalled = || Body::from_stream(stream::pending::<std::io::Result<Vec<u8>>>());
-        for (earlier, later) in [(whole(), cut_off()), (whole(), stalled()), (stalled(), whole())] {
-            let combined = combine(Ok(Response::new(earlier)), Ok(Response::new(later))).await;
-            let body = combined.expect("one response is readable").into_body();
-            assert_eq!(json!(results_of(body).await), results);
+    async fn results_that_are_cut_off_or_stall_have_an_unknown_outcome() {
+        let stalled = Body::from_stream(stream::pending::<std::io::Result<Vec<u8>>>());
+        for body in [Body::from(r#"{"results":["#), stalled] {
+            let partial = Response::builder().header(ERROR_CODE, "storage_unavailable").body(body);
+            assert!(is_uncertain(&read_whole(Ok(partial.expect("valid"))).await));
         }
     }
 }

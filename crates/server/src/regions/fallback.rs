@@ -18,7 +18,10 @@ use millpond_api::vercel::path::VercelPath;
 use tokio::time::sleep;
 
 use super::Regions;
-use super::attempt::{Attempt, combine, failed_with, is_complete, is_invalid, is_outage, is_success};
+use super::attempt::{
+    Attempt, as_uncertain, combine, failed_with, is_complete, is_invalid, is_outage, is_success,
+    is_uncertain, read_whole,
+};
 use super::deferred::{self, DEFERRABLE, Deferral, SEND_ID};
 use super::link::Link;
 use super::recording::Recording;
@@ -51,6 +54,8 @@ struct DeferrableSend<'a> {
     regions: &'a Regions,
     parts: Parts,
     recording: Recording,
+    /// Whether a failed attempt may have stored it, or some of its parts.
+    is_uncertain: bool,
 }
 
 impl Regions {
@@ -87,12 +92,23 @@ impl Regions {
     }
 
     fn deferrable<'a>(&'a self, app: &'a App, parts: Parts, body: Body) -> DeferrableSend<'a> {
-        DeferrableSend { app, regions: self, parts, recording: self.recorder.record(body) }
+        DeferrableSend {
+            app,
+            regions: self,
+            parts,
+            recording: self.recorder.record(body),
+            is_uncertain: false,
+        }
     }
 }
 
 impl DeferrableSend<'_> {
     async fn run(mut self, home: Place<'_>, fallbacks: &[Place<'_>]) -> Attempt {
+        let result = self.try_in_turn(home, fallbacks).await;
+        if self.is_uncertain { as_uncertain(result).await } else { result }
+    }
+
+    async fn try_in_turn(&mut self, home: Place<'_>, fallbacks: &[Place<'_>]) -> Attempt {
         let is_first_server = assign_id(self.app, &mut self.parts)?;
         // The results of a batch are read here, so a proxy must not compress them.
         self.parts.headers.remove(ACCEPT_ENCODING);
@@ -107,12 +123,14 @@ impl DeferrableSend<'_> {
         if !is_outage(&first) {
             return first;
         }
+        self.is_uncertain |= is_uncertain(&first);
         let mut best = first;
         for &place in fallbacks {
             if !self.rewind() {
                 return best;
             }
             let result = self.attempt(place).await;
+            self.is_uncertain |= is_uncertain(&result);
             let is_rejected = matches!(place, Place::Holding(_)) && is_invalid(&result);
             if is_complete(&result) || is_rejected && !is_success(&best) {
                 return result;
@@ -127,6 +145,7 @@ impl DeferrableSend<'_> {
             Place::Own => self.attempt(home).await,
             _ => self.attempt_in_time(home).await,
         };
+        self.is_uncertain |= is_uncertain(&last);
         let hides_stored_parts = is_success(&best) && !is_complete(&last);
         if is_outage(&last) || hides_stored_parts { combine(best, last).await } else { last }
     }
@@ -150,7 +169,7 @@ impl DeferrableSend<'_> {
     async fn attempt(&self, place: Place<'_>) -> Attempt {
         let mut parts = self.parts.clone();
         let body = Body::new(self.recording.clone());
-        match place {
+        let result = match place {
             Place::Own => Ok(serve_here(self.app, parts, body).await),
             Place::Holding(link) => Ok(hold(self.app, link, parts, body).await),
             Place::Region(link) => forward(self.app, link, &parts, body, self.gives_up_on(link)).await,
@@ -158,7 +177,8 @@ impl DeferrableSend<'_> {
                 parts.uri = with_path(&parts.uri, format!("/r/{}{}", self.regions.own, parts.uri.path()))?;
                 forward(self.app, link, &parts, body, self.gives_up_on(link)).await
             }
-        }
+        };
+        read_whole(result).await
     }
 
     /// Waits until another region is down, and longer if the send could not be tried elsewhere.

@@ -14,7 +14,7 @@ use millpond_api::limits::VERCEL_BATCH_BYTES_MAX;
 use millpond_api::vercel::TRACE_HEADERS;
 use millpond_api::vercel::answer::{BatchResult, JSON, render_results};
 use millpond_api::vercel::multipart::{self, Part};
-use millpond_api::{EventData, Fault};
+use millpond_api::{ErrorCode, EventData, Fault};
 use millpond_rules::limits::CHUNK_BYTES;
 use millpond_rules::queue::{Require, Send, Sent, Settle};
 use millpond_rules::requests;
@@ -85,7 +85,7 @@ async fn send_separately(
         results.swap_remove(at)?;
     }
     let codes = results.iter().filter_map(|result| result.as_ref().err()).map(ApiError::code);
-    let code = codes.max_by_key(|code| OUTAGES.contains(code));
+    let code = codes.max_by_key(|code| (*code == ErrorCode::OutcomeUnknown, OUTAGES.contains(code)));
     let results: Vec<_> =
         results.into_iter().map(|result| result.unwrap_or_else(|error| failed(&error.into()))).collect();
     let mut response = respond(&results);

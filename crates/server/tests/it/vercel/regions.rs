@@ -47,6 +47,8 @@ enum Proxy {
     Backup,
     /// Passes every health check, as if the next one were still to come.
     SeemsReady,
+    /// Also breaks off the response to every send after its headers.
+    CutsOff,
 }
 
 struct Pair {
@@ -105,13 +107,27 @@ fn proxy(state: Arc<Mutex<Proxy>>, home: Router, backup: Router) -> Router {
                 *state.lock().expect("no panic") = Proxy::Down;
                 StatusCode::BAD_GATEWAY.into_response()
             }
-            Proxy::SeemsReady if request.uri().path().ends_with("/readyz") => "{}".into_response(),
+            Proxy::CutsOff if request.method() == Method::POST => {
+                cut_off(home.oneshot(request).await.into_response())
+            }
+            Proxy::SeemsReady | Proxy::CutsOff if request.uri().path().ends_with("/readyz") => {
+                "{}".into_response()
+            }
             _ if request.headers().contains_key(ACCEPT_ENCODING) => {
                 compressed(home.oneshot(request).await.into_response()).await
             }
             _ => home.oneshot(request).await.into_response(),
         }
     })
+}
+
+fn cut_off(response: Response) -> Response {
+    let rest = async {
+        // The headers are flushed while the body is pending.
+        tokio::task::yield_now().await;
+        Err::<Bytes, _>(std::io::Error::other("cut off"))
+    };
+    response.map(|_| Body::from_stream(stream::once(rest)))
 }
 
 async fn compressed(response: Response) -> Response {
@@ -495,4 +511,11 @@ async fn an_import_neither_revives_nor_widens_nor_shadows_a_key() {
     assert_eq!(import("key_id", json!("key_0000000000000000")).await.code(), "invalid_state");
     assert_eq!(import("key_id", json!("admin")).await.code(), "invalid_field");
     assert_eq!(import("sha256", json!("00")).await.code(), "invalid_field");
+}
+
+#[tokio::test]
+async fn an_invalid_send_is_refused_as_such_when_its_region_has_just_failed() {
+    let pair = Pair::with(Proxy::Up).await;
+    pair.set(Proxy::Down);
+    assert_eq!(pair.post(ADMIN, TOPIC, &[("vqs-delay-seconds", "x")], "1").await.status, 400);
 }

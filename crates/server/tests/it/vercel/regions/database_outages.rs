@@ -136,8 +136,41 @@ async fn a_send_that_a_stopping_neighbour_cannot_hold_waits_for_a_short_outage()
 }
 
 #[tokio::test]
-async fn an_invalid_send_is_refused_as_such_when_its_region_has_just_failed() {
-    let pair = Pair::with(Proxy::Up).await;
-    pair.set(Proxy::Down);
-    assert_eq!(pair.post(ADMIN, TOPIC, &[("vqs-delay-seconds", "x")], "1").await.status, 400);
+async fn a_send_whose_response_is_cut_off_is_deferred_and_stored_once() {
+    let pair = Pair::with(Proxy::CutsOff).await;
+    assert_eq!(pair.post(ADMIN, TOPIC, &[], "1").await.json()["deferred"], true);
+    pair.set(Proxy::Up);
+    eventually_async("nothing is held", async || {
+        pair.pass(1);
+        pair.listed().await["deferred_count"] == 0
+    })
+    .await;
+    assert_eq!(pair.payloads().await, [b"1"]);
+}
+
+#[tokio::test]
+async fn a_part_that_may_be_stored_is_not_reported_as_refused() {
+    for has_outage in [false, true] {
+        let pair = Pair::start(Options { deferred_bytes: Some(1_500), ..unnoticed() }).await;
+        sent(&pair.post(ADMIN, TOPIC, &[], "0").await);
+        pair.set(Proxy::CutsOff);
+        pair.home_disk.set_outage(HOME, has_outage.then_some(Outage::After { commits: 1, is_stored: false }));
+        let body = batches::body(&[(&[], &[b'1'; 2_000]), (&[], b"2")]);
+        let path = format!("{TOPIC}/batch");
+        let reply = pair.passing_time(pair.post(ADMIN, &path, &[batches::CONTENT_TYPE], body)).await.ok();
+        let (stored, held) = (&reply["results"][0], &reply["results"][1]);
+        assert!(stored["statusCode"] == 500 && held["status"] == "deferred", "{reply}");
+        assert!(stored["error"].to_string().contains("may have been stored"), "{reply}");
+    }
+}
+
+#[tokio::test]
+async fn a_send_that_may_be_stored_is_not_reported_as_refused() {
+    let pair = Pair::start(Options { deferred_bytes: Some(1_500), ..unnoticed() }).await;
+    pair.set(Proxy::CutsOff);
+    let (status, text) = error(&pair.post(ADMIN, TOPIC, &[], vec![b'1'; 2_000]).await);
+    assert!(status == 500 && text.contains("may have been stored"), "{text}");
+    assert!(text.contains("--max-deferred-bytes"), "{text}");
+    pair.set(Proxy::Up);
+    assert_eq!(pair.payloads().await.len(), 1);
 }
