@@ -422,8 +422,15 @@ const EVENT: Field = required("event", NAME, "The event's name.");
 pub const SUBSCRIBE: Shape = Object(&[&[EVENT]]);
 
 /// `jobs:publish`.
-pub const PUBLISH: Shape =
-    Object(&[&[EVENT, optional("job", JOB, "The job that each subscribed queue receives.")]]);
+pub const PUBLISH: Shape = Object(&[&[
+    EVENT,
+    optional("job", JOB, "The job that each subscribed queue receives."),
+    optional(
+        "id_seed",
+        Uuid,
+        "Determines a separate job ID for each queue, so a repeat stores nothing. Excludes `job.id`.",
+    ),
+]]);
 
 /// `jobs:supervise`.
 pub const SUPERVISE: Shape = Object(&[&[

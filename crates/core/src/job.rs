@@ -306,7 +306,7 @@ impl From<JobCommand> for inner::Command {
             JobCommand::GetQueue(own) => inner::JobCommand::GetQueue(own),
             JobCommand::ListQueues(a, b) => inner::JobCommand::ListQueues(a, b),
             JobCommand::ListSchedules(a, b, c) => inner::JobCommand::ListSchedules(a, b, c),
-            JobCommand::Publish(a, b) => inner::JobCommand::Publish(a, b),
+            JobCommand::Publish(a, b) => inner::JobCommand::Publish(a, b, None),
             JobCommand::Purge(a, b) => inner::JobCommand::Purge(a, b),
             JobCommand::PutSchedule(a, b) => inner::JobCommand::PutSchedule(a, b),
             JobCommand::Redrive(a, b) => inner::JobCommand::Redrive(a, b),

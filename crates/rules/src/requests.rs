@@ -188,8 +188,8 @@ requests! { [Job]
         JobCommand::ListSchedules(queue, after, limit), JobOutcome::Schedules(rows) => rows;
     pause_schedule(queue: Box<str>, key: Box<str>, paused: bool) -> Arc<ScheduleRow> =
         JobCommand::PauseSchedule(queue, key, paused), JobOutcome::Schedules(mut rows) => rows.pop()?;
-    publish_job(event: Box<str>, job: NewJob) -> Vec<SentJob> =
-        JobCommand::Publish(event, Box::new(job)), JobOutcome::Sent(sent) => sent;
+    publish_job(event: Box<str>, job: NewJob, seed: Option<JobId>) -> Vec<SentJob> =
+        JobCommand::Publish(event, Box::new(job), seed), JobOutcome::Sent(sent) => sent;
     purge_jobs(queue: Box<str>, find: Find) -> (Vec<JobId>, Option<Sequence>) =
         JobCommand::Purge(queue, find), JobOutcome::Affected(ids, next) => (ids, next);
     put_schedule(queue: Box<str>, schedule: NewSchedule) -> Arc<ScheduleRow> =

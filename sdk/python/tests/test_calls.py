@@ -3,9 +3,11 @@
 import asyncio
 import pickle
 from collections import Counter
-from datetime import date
+from datetime import UTC, date, datetime
 
 import pytest
+from hypothesis import HealthCheck, example, given, settings
+from hypothesis import strategies as st
 from support import WAIT, failure
 
 from millpond import (
@@ -160,6 +162,47 @@ def test_a_race_cancels_its_loser_and_an_unawaited_call_is_sent(either, logged):
     assert (handle.result(0), states(app, "waiter"), states(app, "fast")) == ("fast", ["cancelled"], ["completed"] * 3)
     [warning] = logged()
     assert "without awaiting call 'forgotten'" in warning
+
+
+@st.composite
+def changed_lists(draw):
+    items = st.integers(0, 3)
+    first = draw(st.lists(items, min_size=2, max_size=4))
+    return first, draw(st.permutations(first) | st.lists(items, min_size=len(first), max_size=len(first)))
+
+
+def test_a_replay_never_gets_the_results_of_other_jobs_silently(either, caplog):
+    app, drain = either
+    echo = app.queue_task("echo")(lambda item: item)
+    lists = []
+
+    @app.task
+    def parent():
+        job = current_job()
+        items = lists.pop(0) if len(lists) > 1 else lists[0]
+        results = job.call_all("items", [echo.using(start_at=datetime.now(UTC)).prepare(item) for item in items])
+        job.receive_signal("go")
+        return results
+
+    @settings(max_examples=15, deadline=None, suppress_health_check=list(HealthCheck))
+    @given(changed_lists(), st.integers(1, 2))
+    @example(([1, 2], [2, 1]), 1)
+    @example(([1, 2], [2, 1]), 2)
+    def check(change, runs_before):
+        first, later = change
+        lists[:] = [first] * runs_before + [later]
+        caplog.clear()
+        handle = parent.enqueue()
+        drain()
+        if handle.get().state != "failed":
+            handle.send_signal("go")
+            drain()
+        if first != later and sorted(first) == sorted(later):
+            assert "'items' has its jobs in another order" in failure(handle)["message"]
+        else:
+            assert (handle.result(0), caplog.text.count("has other jobs")) == (first, first != later)
+
+    check()
 
 
 def test_misuse_fails_the_job_by_the_calls_name_even_if_it_is_caught(either):

@@ -171,6 +171,16 @@ def test_find_jobs_filters_and_keeps_its_order_across_pages(app, monkeypatch):
         find(finished_after=first.finish_time.replace(tzinfo=None))
 
 
+def test_an_older_server_gets_a_publish_without_a_seed_unless_it_may_be_stored(proxy):
+    app = Millpond(url=proxy.url)
+    app.job_queue("q").subscribe("event")
+    refusal = 400, b'{"code":"unknown_field","field":"id_seed","effect":"none"}'
+    pages = [(502, b"<html>"), refusal, refusal]
+    proxy.before = lambda *_: pages and pages.pop(0)
+    assert pytest.raises(MillpondError, app.publish, "event").value.effect == "unknown"
+    assert ([handle.created for handle in app.publish("event")], pages) == ([True], [])
+
+
 def test_a_lost_response_duplicates_nothing(proxy):
     app = Millpond(url=proxy.url)
     queue = app.job_queue("q")
@@ -182,10 +192,9 @@ def test_a_lost_response_duplicates_nothing(proxy):
     lost = proxy.lose_once(":flow")
     asyncio.run(flow.aenqueue())
     assert lost
-    proxy.lose_once(":publish")
-    with pytest.raises(MillpondError) as caught:
-        app.publish("event")
-    assert (caught.value.effect, queue.get().ready_count) == ("unknown", 3)
+    lost = proxy.lose_once(":publish")
+    [published] = app.publish("event")
+    assert lost and published.created and queue.get().ready_count == 3
     lost = proxy.lose_once(":send", b"message_ids")
     app.queue("plain").send(1)
     assert lost and len(app.queue("plain").lease(10)) == 1

@@ -37,7 +37,7 @@ def test_the_responses_of_proxies(response, expected):
         if expected == [1]:
             assert app.workers() == expected
         else:
-            assert pytest.raises(MillpondError, app.publish, "event").value.code == expected
+            assert pytest.raises(MillpondError, app.job_queue("q").purge, ["failed"]).value.code == expected
 
 
 def respond_once(call, response, retry=False):
@@ -83,17 +83,19 @@ def test_any_call_is_retried_after_a_429_and_only_a_safe_one_after_a_522(app, pr
     pages = [(429, b"<html>"), (429, b'{"code":"THROTTLED"}'), (522, b"<html>"), (522, b"<html>")]
     proxy.before = lambda *_: pages and pages.pop(0)
     proxied = Millpond(url=proxy.url)
-    error = pytest.raises(MillpondError, proxied.publish, "event").value
+    error = pytest.raises(MillpondError, proxied.job_queue("q").purge, ["failed"]).value
     assert (error.status, error.effect) == (522, "unknown")
     proxied.job_queue("q").send()
     assert (pages, app.job_queue("q").get().raw["status"]["total_count"]) == ([], 2)
 
 
 def test_a_connection_that_the_server_closed_is_not_used(app, server):
-    app.workers()
+    queue = app.job_queue("q")
+    queue.send()
     server.kill()
     server.start()
-    assert app.publish("never retried") == []
+    # It is not retried after a lost response.
+    assert queue.purge(["created"]) == 1
 
 
 def test_a_body_that_the_server_refuses_early(app):

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { beforeEach, test } from 'node:test'
+import fc from 'fast-check'
 import { CallError, CallTimeoutError, TerminalError } from 'millpond'
 import { z } from 'zod'
 
@@ -277,6 +278,41 @@ test('a call that nothing awaits runs, with a warning unless it is detached', as
   await drained(handle)
   assert.equal((await jobsOf(child, { states: ['completed'] })).length, 2)
   assert.match(await logOf(handle), /^warning: nothing awaited call "forgotten".*$/)
+})
+
+test("a replay never gets other children's results silently", async () => {
+  const echo = declare((item) => item)
+  let list
+  const parent = declare(async (_, job) => {
+    await job.step('fails', () => refuse('so the receipt has replay data of its own')).catch(() => {})
+    const results = await job.callAll(
+      'c',
+      list.map((item) => echo.prepare(item, { startAt: new Date() }))
+    )
+    await job.receiveSignal('go')
+    return results
+  })
+  const changes = fc.array(fc.integer({ min: 0, max: 3 }), { minLength: 2, maxLength: 4 }).chain((first) => {
+    const size = { minLength: first.length, maxLength: first.length }
+    const later = fc.oneof(fc.shuffledSubarray(first, size), fc.array(fc.integer({ min: 0, max: 3 }), size))
+    return fc.tuple(fc.constant(first), later, fc.boolean())
+  })
+  const check = async ([first, later, isReceived]) => {
+    list = first
+    const handle = await parent.enqueue()
+    await server.drain({ queues: isReceived ? queues : [parent.name] })
+    list = later
+    await handle.sendSignal('go')
+    const { state, output } = await drained(handle)
+    if (`${first}` !== `${later}` && `${first.toSorted()}` === `${later.toSorted()}`) {
+      assert.equal(state, 'failed')
+      assert.match(output.message, /call "c".*another order/)
+    } else {
+      assert.deepEqual([output, /other children/.test(await logOf(handle))], [first, `${first}` !== `${later}`])
+    }
+  }
+  const examples = [false, true].map((isReceived) => [[[1, 2], [2, 1], isReceived]])
+  await fc.assert(fc.asyncProperty(changes, check), { numRuns: 20, examples })
 })
 
 test('misuse fails the job by the name of the call, even if it is caught', async () => {

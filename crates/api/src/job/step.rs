@@ -4,12 +4,18 @@ use super::{BODY_BYTES_MAX, CENTURY, COUNT_MAX, NAME, OUTPUT};
 use crate::shape::Shape::{
     self, Boolean, Duration, Generation, Integer, Json, List, Object, Text, Uuid, Word,
 };
-use crate::shape::{clearable, filters, optional, required};
+use crate::shape::{Field, clearable, filters, optional, required};
 
 /// The header in which a worker states the version of steps that it understands.
 pub const VERSION_HEADER: &str = "millpond-steps";
 /// The first version whose workers replay failed steps.
 pub const VERSION_WITH_FAILURES: u32 = 2;
+
+pub(super) const REPLAY: Field = clearable(
+    "replay",
+    Json(BODY_BYTES_MAX),
+    "Any JSON, which only workers interpret. It is refused above 2 MiB.",
+);
 
 // The core checks the limits on a name and a result, so that one job's fault does not fail the steps of others.
 const STEP: Shape = Object(&[&[
@@ -33,11 +39,7 @@ const STEP: Shape = Object(&[&[
         Integer(0, COUNT_MAX),
         "The position at which the handler received the outcome, from 1, or 0 if it has not.",
     ),
-    clearable(
-        "replay",
-        Json(BODY_BYTES_MAX),
-        "Any JSON, which only workers interpret. It is refused above 2 MiB.",
-    ),
+    REPLAY,
     clearable(
         "error",
         Json(BODY_BYTES_MAX),

@@ -113,7 +113,7 @@ impl Transaction<'_> {
         }
     }
 
-    pub(crate) fn publish(&mut self, event: &str, job: &NewJob) -> Step<JobOutcome> {
+    pub(crate) fn publish(&mut self, event: &str, job: &NewJob, seed: Option<JobId>) -> Step<JobOutcome> {
         check_text("event", Some(event), NAME_BYTES_MAX)?;
         let queues: Vec<_> =
             self.core.jobs.queues.values().filter(|queue| queue.events.contains(event)).collect();
@@ -121,7 +121,12 @@ impl Transaction<'_> {
         queues.iter().try_for_each(|queue| self.core.check_new_job(queue, job))?;
         check_copies("data", job.data.as_deref(), queues.len())?;
         self.charge_copies(job.data.as_deref(), queues.len());
-        self.send_each(queues.into_iter().map(|queue| (queue, job)))
+        let copy_for = |queue: &&Arc<JobQueueRow>| NewJob {
+            id: job.id.or(seed.map(|seed| seed.derive_for(queue.queue))),
+            ..job.clone()
+        };
+        let copies: Vec<_> = queues.iter().map(copy_for).collect();
+        self.send_each(queues.into_iter().zip(&copies))
     }
 
     fn send_each<'j>(

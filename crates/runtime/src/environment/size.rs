@@ -44,7 +44,10 @@ fn job_command_bytes(command: &JobCommand) -> usize {
     let members = |add: &AddMembers| add.jobs.iter().map(|member| job(&member.job)).sum::<usize>();
     match command {
         JobCommand::AddToBatch(_, add) => members(add),
-        JobCommand::Call(_, call) => call.jobs.iter().map(|(_, new)| JOB_BYTES + job(new)).sum(),
+        JobCommand::Call(_, call) => {
+            let children: usize = call.jobs.iter().map(|(_, new)| JOB_BYTES + job(new)).sum();
+            children + call.replay.as_deref().map_or(0, str::len)
+        }
         JobCommand::Commit(steps) => steps
             .iter()
             .map(|step| match step {
@@ -61,7 +64,7 @@ fn job_command_bytes(command: &JobCommand) -> usize {
         JobCommand::Follow(jobs, _) => {
             jobs.iter().map(|job| size_of_val(job) + job.queue.len() + text(&job.after)).sum()
         }
-        JobCommand::Publish(_, new) => job(new),
+        JobCommand::Publish(_, new, _) => job(new),
         JobCommand::Report(_, new) => report(new),
         JobCommand::Send(_, jobs) | JobCommand::SendAfter(_, jobs, _) => jobs.iter().map(job).sum(),
         JobCommand::Settle(_, settle) => text(&settle.output) + settle.jobs.iter().map(target).sum::<usize>(),

@@ -135,10 +135,21 @@ class Sender:
     def _publish(self, event: str, job: Wire) -> Operation[list[JobHandle[Any]]]:
         job = self.client.coder.encode_job(job)
         with tracing.span(self.client, "publish", event, [job]) as carrier:
-            response = yield from self.post(
-                "/jobs:publish", lambda traced: {"event": event, "job": traced[0]}, [job], carrier, linked_queues(job)
-            )
-        return [self._handle(result, generated=False) for result in response["results"]]
+
+            def post(fields: Wire) -> Operation[Any]:
+                return self.post(
+                    "/jobs:publish", lambda traced: fields | {"job": traced[0]}, [job], carrier, linked_queues(job)
+                )
+
+            seed = {} if "id" in job else {"id_seed": new_id()}
+            try:
+                response = yield from post({"event": event} | seed)
+            except MillpondError as error:
+                # During an upgrade, a newer server can have stored an earlier try.
+                if (error.code, error.field) != ("unknown_field", "id_seed") or error.effect == "unknown":
+                    raise
+                response = yield from post({"event": event})
+        return [self._handle(result, generated=bool(seed)) for result in response["results"]]
 
     def _send(self, prepared: Sequence[PreparedJob[R]], jobs: list[Wire]) -> Operation[list[JobHandle[R]]]:
         queue = prepared[0].queue
@@ -176,10 +187,10 @@ class Sender:
     ) -> Operation[Any]:
         """Sends a request, and again after creating a missing queue, or without a context for an older server."""
         server, deadline = self.client.connection, self._deadline()
-        idempotent = not jobs or "id" in jobs[0] or "repeat" in jobs[0]
         while True:
             carrier = carrier if now() >= server.untraced_until else {}
             content = body(with_context(jobs, carrier))
+            idempotent = not jobs or "id" in jobs[0] or "repeat" in jobs[0] or "id_seed" in content
             try:
                 return (yield from server.request("POST", path, content, idempotent=idempotent, deadline=deadline))
             except MillpondError as error:

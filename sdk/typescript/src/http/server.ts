@@ -6,7 +6,16 @@ import { PROBE_INTERVAL_MS } from './retry.js'
 
 /** A route, or a field of a request, that an older server lacks. */
 export type Feature =
-  'watch' | 'fetch_number' | 'combine' | 'after' | 'digest' | 'report' | 'step_order' | 'stopping' | 'trace_context'
+  | 'watch'
+  | 'fetch_number'
+  | 'combine'
+  | 'after'
+  | 'digest'
+  | 'id_seed'
+  | 'report'
+  | 'step_order'
+  | 'stopping'
+  | 'trace_context'
 
 export class Server {
   /** When the latest request that succeeded was sent. */

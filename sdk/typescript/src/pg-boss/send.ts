@@ -4,6 +4,7 @@ import assert from 'node:assert'
 import { hasCode } from '../base/errors.js'
 import { newJobId } from '../base/ids.js'
 import { createdIds } from '../send/batching.js'
+import { postPublish } from '../send/publish.js'
 import { postJobs } from '../send/traced.js'
 import { withCarrier } from '../tracing/carrier.js'
 import { checkListsEveryQueue } from '../transactions/any-queue.js'
@@ -125,8 +126,7 @@ export async function publish(
   checkSendOptions(options)
   const job = toJobInput(data, options)
   const run = async (carrier?: TraceContext): Promise<wire.JobsSent> => {
-    if (!options.db)
-      return postJobs(session.connection, '/jobs:publish', carrier, (prepare) => ({ event, job: prepare(job) }))
+    if (!options.db) return postPublish(session.connection, event, job, carrier)
     // Any queue will do to verify the database, and without one there are no subscribers.
     const page = await session.connection.request<wire.JobQueueList>('GET', '/jobQueues', {
       query: { page_size: 1 }

@@ -5,6 +5,7 @@ import { newJobId } from '../base/ids.js'
 import { isRecording, record } from '../http/recording.js'
 import { createdIds } from '../send/batching.js'
 import { throughMiddleware } from '../send/outgoing.js'
+import { postPublish } from '../send/publish.js'
 import { postJobs } from '../send/traced.js'
 import {
   flowInTransaction,
@@ -20,10 +21,12 @@ import type { Session } from '../worker/session.js'
 
 type FlowResult = T.SentFlow | T.PendingFlow
 
+/** With `idempotent`, it is retried after a lost response, and can then conflict with its own jobs. */
 export async function sendFlow(
   session: Session,
   jobs: readonly T.FlowJob[],
-  options: InTransaction
+  options: InTransaction,
+  idempotent = false
 ): Promise<FlowResult> {
   if (!Array.isArray(jobs)) throw invalidField('jobs', jobs, 'an array')
   refuseUnknown(options, ['db'])
@@ -38,7 +41,7 @@ export async function sendFlow(
   }
   const send = (changed: readonly T.NewJob<unknown>[]) => {
     const inputs = changed.map((job, index) => toWire<FlowJobInput>({ ...job, ...parts[index]!.place }))
-    return postFlow(session, inputs, options.db)
+    return postFlow(session, inputs, options.db, idempotent && inputs.every(({ id }) => id))
   }
   const queueOf = (index: number) => parts[index]!.place.queue
   return throughMiddleware(
@@ -49,12 +52,23 @@ export async function sendFlow(
   )
 }
 
-function postFlow(session: Session, inputs: FlowJobInput[], db: Db | undefined): Promise<FlowResult> {
+function postFlow(
+  session: Session,
+  inputs: FlowJobInput[],
+  db: Db | undefined,
+  idempotent: boolean
+): Promise<FlowResult> {
   const queues = new Set(inputs.map(({ queue }) => queue))
   const destination = queues.size === 1 ? inputs[0]?.queue : undefined
   const post = async (carrier?: T.TraceContext) => {
     if (db !== undefined) return { flowId: undefined, ids: await flowInTransaction(session, db, inputs, carrier) }
-    const posting = postJobs(session.connection, '/jobs:flow', carrier, (prepare) => ({ jobs: inputs.map(prepare) }))
+    const posting = postJobs(
+      session.connection,
+      '/jobs:flow',
+      carrier,
+      (prepare) => ({ jobs: inputs.map(prepare) }),
+      idempotent
+    )
     // The keys of the response are the caller's refs, so it bypasses the conversion of names.
     const sent = (await posting.catch(rethrowWithClientField)) as { flow_id: string; ids: Record<string, string> }
     return { flowId: sent.flow_id, ids: sent.ids }
@@ -88,7 +102,7 @@ function postEvent(
   const { event } = publication
   const post = async (carrier?: T.TraceContext) => {
     if (db !== undefined) return publishInTransaction(session, db, publication, job, carrier).then(() => [])
-    const posting = postJobs(session.connection, '/jobs:publish', carrier, (prepare) => ({ event, job: prepare(job) }))
+    const posting = postPublish(session.connection, event, job, carrier)
     const response = await posting.catch((error) => rethrowWithClientField(error, /^job\./))
     return fromWire<{ results: T.PublishResult[] }>(response).results
   }

@@ -21,7 +21,8 @@ export function postJobs<T>(
   connection: Connection,
   path: string,
   carrier: TraceContext | undefined,
-  bodyOf: (prepare: <Job extends Traceable>(job: Job) => Job) => object
+  bodyOf: (prepare: <Job extends Traceable>(job: Job) => Job) => object,
+  idempotent = false
 ): Promise<T> {
   let hasContext = false
   const body = bodyOf((job) => {
@@ -29,8 +30,8 @@ export function postJobs<T>(
     hasContext ||= prepared.trace_context !== undefined
     return prepared
   })
-  if (!hasContext) return connection.request('POST', path, { body })
+  if (!hasContext) return connection.request('POST', path, { body, idempotent })
   return sendWithFallback(connection, (traced) =>
-    connection.request('POST', path, { body: traced ? body : bodyOf(withoutCarrier) })
+    connection.request('POST', path, { body: traced ? body : bodyOf(withoutCarrier), idempotent })
   )
 }

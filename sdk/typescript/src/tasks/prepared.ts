@@ -94,12 +94,8 @@ export class FlowBuilder {
       this.#isSent = true
       for (const { prepared, job } of members) await prepared.task.checkAndPrice(job, `${job.ref}.input`)
       const { queues, session } = this.#registry
-      const send = () =>
-        sendFlow(
-          session,
-          members.map(({ job }) => job),
-          options
-        )
+      const jobs = members.map(({ job }) => job)
+      const send = () => sendFlow(session, jobs, options, true)
       try {
         await queues.sendTo(queuesOf(members.map(({ prepared }) => prepared)), send)
       } catch (error) {

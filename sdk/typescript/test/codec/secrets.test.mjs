@@ -89,6 +89,7 @@ async function handlers(app, transact) {
     job.emit(secret)
     const step = await job.step('step', () => secret)
     const signal = await job.receiveSignal('go', { schema })
+    await job.callAll('digested', [quiet.prepare(secret), quiet.prepare(secret)])
     const output = [input, step, signal, await job.call('call', echo.prepare(secret))]
     return transact(({ db }) => job.complete({ db, output }))
   })

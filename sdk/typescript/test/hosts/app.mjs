@@ -27,7 +27,7 @@ const millpond = await Millpond.connect({ database, onWarning: (message) => repo
 
 await Promise.all([
   ...Object.entries(QUEUES).map(([name, options]) => boss.createQueue(name, options)),
-  ...['seconds', 'published'].map((name) => millpond.jobQueue(name).ensure({}))
+  ...['seconds', 'published', 'flow'].map((name) => millpond.jobQueue(name).ensure({}))
 ])
 await Promise.all([
   // Every host that starts sets it again, and it is due for any that starts within a minute of the first.
@@ -64,8 +64,9 @@ const CALLS = {
   singleton: (turn) => boss.send('singleton', {}, { singletonKey: `key-${turn % 8}` }),
   // All hosts compete for the same keys, and no worker frees them.
   exclusive: () => boss.send('exclusive', {}, { singletonKey: `key-${Math.floor(Date.now() / 200)}` }),
+  published: async () => (await millpond.publish('event'))[0].id,
   // This call cannot be repeated, so it fails unless a server that stops finishes or refuses it.
-  published: async () => (await millpond.publish('event'))[0].id
+  flow: async () => (await millpond.flow([{ ref: 'only', queue: 'flow' }])).only
 }
 
 let isSending = true

@@ -58,7 +58,7 @@ function checkPolicies(of) {
 
 /** After a crash, only a call that cannot be repeated may fail, and it must say that its outcome is unknown. */
 export function checkCallsAfterFaults({ events }) {
-  const unexpected = events.failed.filter(({ queue, effect }) => queue !== 'published' || effect !== 'unknown')
+  const unexpected = events.failed.filter(({ queue, effect }) => queue !== 'flow' || effect !== 'unknown')
   assert.deepEqual(unexpected, [])
 }
 

@@ -14,13 +14,13 @@ test('a handover fails no call of a forwarder that is connecting', async (t) => 
   try {
     let owner = await connectHost(t, { database })
     await owner.jobQueue('q').create()
-    await owner.jobQueue('q').subscribe('event')
-    // The delays move the close across the handshake. A publish is not retried when its outcome is unknown.
+    // The delays move the close across the handshake. This flow is not retried when its outcome is unknown.
     const delays = Array.from({ length: 26 }, (_, milliseconds) => milliseconds)
     for (const delay of delays) {
       await untilOwner(database, owner.server)
       const forwarder = await connectHost(t, { database })
-      await Promise.all([forwarder.publish('event', delay), sleep(delay).then(() => owner.close())])
+      const sending = forwarder.flow([{ ref: 'only', queue: 'q', data: delay }])
+      await Promise.all([sending, sleep(delay).then(() => owner.close())])
       owner = forwarder
     }
     const jobs = await owner.jobQueue('q').fetch({ maxJobs: 100 })

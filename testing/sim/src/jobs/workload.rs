@@ -14,7 +14,7 @@ use millpond_rules::topic::Reading;
 use millpond_rules::{Command, JobCommand};
 
 use super::blocked_flows::{overview, waiting_children};
-use super::commands::{EVENTS, FIRST_FRESH_ID, GROUPS, SCHEDULES, TIER};
+use super::commands::{EVENTS, FIRST_FRESH_ID, GROUPS, SCHEDULES, TIER, is_reused};
 use super::debounces::order::Repeats;
 use super::stored::{Job, Stored};
 use crate::auditor::{Verdict, demand};
@@ -330,7 +330,12 @@ impl Workload {
             1 => JobCommand::PutSchedule(queue.clone(), Box::new(self.schedule(&queue))),
             2 | 3 => JobCommand::DeleteSchedule(queue, self.one_of(&SCHEDULES).0.into()),
             4 | 5 => JobCommand::Subscribe(queue, self.one_of(&EVENTS).into(), self.random.chance(800)),
-            6 | 7 => JobCommand::Publish(self.one_of(&EVENTS).into(), Box::new(self.published(now))),
+            6 | 7 => {
+                let event = self.one_of(&EVENTS).into();
+                let mut job = self.job(now);
+                let seed = job.id.take().filter(|id| !is_reused(*id));
+                JobCommand::Publish(event, Box::new(job), seed)
+            }
             8 | 9 => {
                 let is_fair = stored.queues.get(&*queue).is_some_and(|row| row.fair);
                 JobCommand::UpdateQueue(queue, self.queue_change(is_fair))

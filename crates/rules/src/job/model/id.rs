@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::id::Sequence;
+use crate::id::{QueueNumber, Sequence};
 use crate::stamp::{Stamp, mix};
 use crate::time::Timestamp;
 
@@ -25,6 +25,11 @@ impl JobId {
     pub(crate) fn with_random_bits(self, bits: u128) -> Self {
         const RANDOM: u128 = 0xfff << 64 | ((1 << 62) - 1);
         Self(self.0 & !RANDOM | bits & RANDOM)
+    }
+
+    /// Returns the ID that this seed gives a job in a queue. Ascending seeds give ascending IDs.
+    pub(crate) fn derive_for(self, queue: QueueNumber) -> Self {
+        Self(self.0 ^ u128::from(mix(queue.0.into()) >> 2))
     }
 
     /// Returns the attributes of the message that a send of this job creates. The text is part of the stored format.

@@ -89,8 +89,8 @@ pub enum JobCommand {
     ListSchedules(Option<Box<str>>, Option<Box<str>>, usize),
     /// Pauses the schedule with this key, or with `false` resumes it.
     PauseSchedule(Box<str>, Box<str>, bool),
-    /// Sends a job to every queue that subscribes to this event.
-    Publish(Box<str>, Box<NewJob>),
+    /// Sends a job to every queue that subscribes to this event. A seed determines its ID in each.
+    Publish(Box<str>, Box<NewJob>, Option<JobId>),
     /// Deletes the page of jobs that [`JobCommand::Find`] would return.
     Purge(Box<str>, Find),
     /// Creates or changes the limit with this name.

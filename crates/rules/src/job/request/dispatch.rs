@@ -68,7 +68,7 @@ impl Core {
             C::ListQueues(after, limit) => self.list_job_queues(after.as_deref(), *limit, stamp),
             C::ListSchedules(of, from, max) => Ok(self.list_schedules(of.as_deref(), from.as_deref(), *max)),
             C::PauseSchedule(queue, key, paused) => self.pause_schedule(queue, key, *paused, stamp),
-            C::Publish(event, job) => transact(&|txn| txn.publish(event, job)),
+            C::Publish(event, job, seed) => transact(&|txn| txn.publish(event, job, *seed)),
             C::Purge(queue, find) => transact(&|txn| txn.purge(queue, find)),
             C::PutLimit(name, settings) => self.put_limit(name, *settings, stamp),
             C::PutSchedule(queue, spec) => self.put_schedule(queue, spec, stamp),

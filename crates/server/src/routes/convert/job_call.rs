@@ -6,6 +6,7 @@ use millpond_rules::id::LeaseGeneration;
 use millpond_rules::job::{CallProgress, Caller, ChildPage, ChildRow, JobId, NewCall, StepState};
 
 use super::job_input::{new_job, span};
+use super::job_step::json;
 use super::value::{text, time, uuid, variant};
 use crate::error::ApiError;
 
@@ -22,6 +23,7 @@ pub(crate) fn new_call(id: JobId, body: &Parsed<'_>) -> Result<NewCall, ApiError
         jobs: body.get("jobs").items().iter().map(child).collect::<Result<_, _>>()?,
         timeout: span(body.get("timeout")),
         detached: body.get("detached").flag(),
+        replay: json(body.get("replay")),
     })
 }
 

@@ -18,7 +18,7 @@ use super::value::{self, time, variant};
 use crate::error::ApiError;
 
 /// Returns a field's JSON. Null is a value here, because JavaScript tells it from `undefined`.
-fn json(value: &Parsed<'_>) -> Option<Arc<str>> {
+pub(super) fn json(value: &Parsed<'_>) -> Option<Arc<str>> {
     (*value != Parsed::Absent).then(|| value.text().unwrap_or("null").into())
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::calls::children;
+use super::calls::{children, with};
 use super::steps::pick;
 use super::{Jobs, field};
 
@@ -107,4 +107,21 @@ async fn a_call_is_not_reopened_for_a_child_that_now_awaits_its_parent() {
     assert!(jobs.settle("retry", &parent["id"]).await);
     jobs.await_call(&child, json!({ "jobs": [{ "queue": "q", "id": parent["id"] }] })).await;
     assert_eq!(jobs.start_call(&jobs.next_job().await, call).await.ok()["outcome"], "refused");
+}
+
+#[tokio::test]
+async fn a_call_keeps_the_replay_data_with_which_it_was_last_opened() {
+    let long = "a".repeat(500);
+    for [first, second] in [["a", &long], [&long, "a"]] {
+        let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+        let parent = jobs.started_job().await;
+        jobs.await_call(&parent, with(children(1), "replay", first)).await;
+        jobs.finish_next("fail", "bug").await;
+        jobs.finish_next("fail", "uncaught").await;
+        assert_eq!(jobs.first_step(&parent).await["replay"], first);
+        assert!(jobs.settle("retry", &parent["id"]).await);
+        jobs.await_call(&jobs.next_job().await, with(children(1), "replay", second)).await;
+        jobs.finish_next("complete", "fixed").await;
+        assert_eq!(jobs.first_step(&parent).await["replay"], second);
+    }
 }

@@ -55,3 +55,24 @@ async fn an_event_reaches_the_queues_that_subscribe_to_it() {
         jobs.server.post("/v1/jobs:publish", json!({ "event": "paid", "job": { "data": 7 } })).await.ok();
     assert_eq!((field(&published["results"], "queue"), jobs.fetch().await), (json!(["q"]), json!([7])));
 }
+
+#[tokio::test]
+async fn a_publish_with_a_seed_gives_each_queue_its_own_id_and_can_be_repeated() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.create("other", json!({})).await;
+    for queue in ["q", "other"] {
+        jobs.call_on(queue, "subscribe", json!({ "event": "paid" })).await.ok();
+    }
+    let seed = "01990000-0000-7000-8000-000000000000";
+    let body = |job| json!({ "event": "paid", "job": job, "id_seed": seed });
+    let first = jobs.server.post("/v1/jobs:publish", body(json!({ "data": 7 }))).await.ok();
+    let ids = field(&first["results"], "id");
+    assert_ne!(ids[0], ids[1]);
+    let jobs = jobs.restart(0).await;
+    let repeat = jobs.server.post("/v1/jobs:publish", body(json!({ "data": 7 }))).await.ok();
+    assert_eq!(field(&repeat["results"], "id"), ids);
+    assert_eq!(field(&repeat["results"], "reason"), json!(["duplicate_id", "duplicate_id"]));
+    assert_eq!(jobs.fetch().await, json!([7]));
+    let both = jobs.server.post("/v1/jobs:publish", body(json!({ "id": seed }))).await;
+    assert_eq!(both.json()["field"], "id_seed");
+}

@@ -7,19 +7,27 @@ from typing import Any
 from .._operation import Operation
 from .._records import Wire
 from .._steps import waits
-from .._steps.call import Call
+from .._steps.call import Call, replay_of
 from .._steps.lanes import Lane
 from .._steps.runner import Steps
+from .digests import digests_of
 from .outcomes import UnusableOutcome, read_outcomes
 from .request import CallRequest
 from .upload import Upload
 
+_REMEDY = "compute its inputs in a step, then retry the job with discard_steps"
+
 
 def run_call(steps: Steps, lane: Lane, request: CallRequest) -> Operation[Any]:
     fields = steps.gate.checked(f"call {request.name!r}:", request.checked_fields)
+    digests = digests_of(request.jobs)
     [call] = yield from steps.open(lane, "call", [request.name])
     try:
-        _check_total(steps, call, len(request.jobs))
+        _check_same_children(steps, call, len(request.jobs), digests)
+        if digests:
+            fields["replay"] = {"digests": digests}
+            # A receipt replaces the replay data.
+            call.replay["digests"] = replay_of(call.entry).get("digests", digests)
         if not request.detached:
             steps.failures.expect_receipt(call)
         yield from _until_ended(steps, lane, call, request, fields)
@@ -48,11 +56,21 @@ def run_call(steps: Steps, lane: Lane, request: CallRequest) -> Operation[Any]:
     return tuple(outcome) if isinstance(request.jobs, tuple) else outcome
 
 
-def _check_total(steps: Steps, call: Call, total: int) -> None:
+def _check_same_children(steps: Steps, call: Call, total: int, digests: Wire | None) -> None:
+    """Results are matched by position, so a replay with another list would mix them up."""
+    subject = f"call {call.key.name!r}"
     if call.entry and (stored := call.entry["call"]["total"]) != total:
-        steps.gate.fail(
-            f"call {call.key.name!r} has {total} jobs, but had {stored} in an earlier run; compute its inputs in a step"
-        )
+        steps.gate.fail(f"{subject} has {total} jobs, but had {stored} in an earlier run; {_REMEDY}")
+    earlier = replay_of(call.entry).get("digests")
+    if not digests or not earlier or digests["ordered"] == earlier["ordered"]:
+        return
+    if digests["unordered"] == earlier["unordered"]:
+        steps.gate.fail(f"{subject} has its jobs in another order than in an earlier run; {_REMEDY}")
+    # They may differ only in a timestamp.
+    steps.writer.warn(
+        f"{subject} has other jobs than in an earlier run, and gets the results of those; compute its inputs in a step",
+        f"children {call.key.name}",
+    )
 
 
 def _until_ended(steps: Steps, lane: Lane, call: Call, request: CallRequest, fields: Wire) -> Operation[None]:

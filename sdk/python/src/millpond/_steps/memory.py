@@ -58,6 +58,8 @@ class MemoryJournal:
         """Takes the body of `:call`, and returns as `write` does."""
         counts = {"total": body["total"], "started": 0, "completed": 0, "failed": 0, "detached": body["detached"]}
         item = {"kind": "call", "name": body["name"], "occurrence": body["occurrence"], "order": 0, "call": counts}
+        if "replay" in body:
+            item["replay"] = body["replay"]
         reply = self.write(item | ({"duration": body["timeout"]} if "timeout" in body else {}))
         if (step := reply.get("step")) and (step["state"] == "pending" or reply["outcome"] == "stored"):
             self.calls.start(step, body["offset"], body["jobs"])

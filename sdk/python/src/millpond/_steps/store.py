@@ -89,7 +89,7 @@ class ServerSteps:
 
     def call(self, body: Wire, post: Callable[[str, Wire], Operation[Wire]]) -> Operation[Wire]:
         """Stores a page of a call through `post`, which adds its jobs. Returns the `outcome`, with the `step`."""
-        fenced = body | {"lease_generation": self._fence["lease_generation"]}
+        fenced = self._coder.encode_fields(body, "replay") | {"lease_generation": self._fence["lease_generation"]}
         try:
             return self._decoded((yield from self._requests.persist(lambda: post(f"{self._path}:call", fenced))))
         except MillpondError as error:

@@ -52,7 +52,7 @@ export class CallRequests implements ChildStore {
     return jobPath(this.#lease.queue, this.#lease.job.id)
   }
 
-  async send({ name, occurrence }: StepKey, { jobs, timeoutMs, detached }: Children, offset: number) {
+  async send({ name, occurrence }: StepKey, { jobs, digests, timeoutMs, detached }: Children, offset: number) {
     const fields = {
       lease_generation: this.#lease.job.leaseGeneration,
       name,
@@ -60,7 +60,8 @@ export class CallRequests implements ChildStore {
       total: jobs.length,
       offset,
       timeout: timeoutMs === undefined ? undefined : duration('timeoutMs', timeoutMs),
-      detached
+      detached,
+      replay: digests && { digests }
     }
     try {
       const next = jobs.slice(offset, offset + JOBS_PER_REQUEST) as BatchJob[]

@@ -18,6 +18,7 @@ import { duration } from '../../wire/convert.js'
 import { checkSchema, NAME_BYTES_MAX } from '../../wire/signals.js'
 import type { CallOptions, StepOptions, WaitOptions } from '../../wire/step-types.js'
 import { checkDelay, DELAY_MAX_MS } from '../delays.js'
+import { digestsOf } from './digests.js'
 import type { Children, ErrorClass } from './types.js'
 
 /** The server's limits. */
@@ -101,6 +102,7 @@ export function childrenOf(
   checkInteger('jobs.length', jobs.length, 0, CHILDREN_MAX)
   return {
     jobs: Array.from(jobs, (job: unknown) => (isObject(job) && typeof job.queue === 'string' ? copy(job) : job)),
+    digests: digestsOf(jobs),
     returns: settled ? 'settled' : returns,
     timeoutMs: waitMs({ timeoutMs }),
     detached

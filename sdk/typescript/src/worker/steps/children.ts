@@ -5,7 +5,9 @@ import type { Call } from './call.js'
 import { refusal } from './checks.js'
 import { CallError, CallTimeoutError } from './errors.js'
 import type { Outcome, StepRunner } from './runner.js'
-import type { ChildOutcome, Children, ChildStore, StoredStep } from './types.js'
+import type { ChildOutcome, Children, ChildStore, Journal, StoredStep } from './types.js'
+
+const REMEDY = 'compute the list in a step, then retry the job with discardSteps'
 
 /** Returns whether a wait is stored, with all of its children if it has any. */
 export function isCreated({ stored }: Call): boolean {
@@ -14,14 +16,19 @@ export function isCreated({ stored }: Call): boolean {
 }
 
 /** Results are matched by position, so a replay with another list would mix them up. */
-export function checkTotal({ name, stored }: Call, { jobs }: Children): void {
+export function checkSameChildren(journal: Journal, { name, stored }: Call, { jobs, digests }: Children): void {
   const total = stored?.call?.total ?? jobs.length
-  if (total === jobs.length) return
-  throw refusal(
-    name,
-    `it has ${jobs.length} children, but had ${total} in an earlier run; compute the list in a step`,
-    'call'
-  )
+  if (total !== jobs.length) {
+    throw refusal(name, `it has ${jobs.length} children, but had ${total} in an earlier run; ${REMEDY}`, 'call')
+  }
+  const earlier = stored?.replay?.digests
+  if (!digests || !earlier || digests.ordered === earlier.ordered) return
+  if (digests.unordered === earlier.unordered) {
+    throw refusal(name, `its children are in another order than in an earlier run; ${REMEDY}`, 'call')
+  }
+  // They may differ only in a timestamp.
+  const problem = 'has other children than in an earlier run, and gets the results of those'
+  journal.warn(`call ${JSON.stringify(name)} ${problem}; compute the list in a step`)
 }
 
 /** Sends the children that the server lacks. Returns false if it stops early. */

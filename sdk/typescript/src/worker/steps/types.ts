@@ -12,10 +12,17 @@ export type ErrorClass = abstract new (...args: never[]) => Error
 /** The path of an object in a result, its class, and the properties that its JSON lacks. */
 export type Loss = [path: string[], type: string, properties: string[]]
 
+/** Two hashes of a call's children, of which only one depends on their order. */
+export interface Digests {
+  ordered: string
+  unordered: string
+}
+
 /** What this SDK stores with a step for later runs. The server does not interpret it, but it is a stored format. */
 export interface Replay {
   /** The number of the failed step to which this one was a reaction. */
   after?: number
+  digests?: Digests | undefined
   lost?: Loss[]
   /** A snapshot of what the step threw, and the job's `retryCount` at that time. */
   thrown?: unknown
@@ -60,6 +67,7 @@ export interface Write extends Partial<
 /** The arguments of a `job.call` or `job.callAll`. Its jobs are checked only when they are sent. */
 export interface Children {
   jobs: readonly unknown[]
+  digests: Digests | undefined
   /** What the handler gets: the only result, all results, or all outcomes. */
   returns: 'one' | 'all' | 'settled'
   timeoutMs: number | undefined

@@ -4,7 +4,7 @@ import { hasCode, TerminalError } from '../../base/errors.js'
 import { parse, type StandardSchema } from '../../wire/schema.js'
 import type { Call } from './call.js'
 import { needsNewerServer } from './checks.js'
-import { checkTotal, isCreated, outcomeOfCall, sendChildren } from './children.js'
+import { checkSameChildren, isCreated, outcomeOfCall, sendChildren } from './children.js'
 import { SignalTimeoutError } from './errors.js'
 import type { Outcome, StepRunner } from './runner.js'
 import { changesOf, restore, snapshot } from './snapshot.js'
@@ -37,7 +37,7 @@ export class WaitSteps {
     call.onLost = () => this.#cancel(call)
     const isCurrent = () => this.#current.get(call) === wait
     if (call.kind === 'wait') this.#warnIfShadowed(call)
-    if (wait.children) checkTotal(call, wait.children)
+    if (wait.children) checkSameChildren(runner.journal, call, wait.children)
     const received = runner.history.orderOf(call.stored)
     if (received !== undefined) {
       sequence.replay(call, received)
@@ -76,7 +76,11 @@ export class WaitSteps {
 
   async #outcomeOf(call: Call, { schema, children }: Wait): ReturnType<typeof outcomeOf> {
     if (!children) return await outcomeOf(call, schema, this.#runner.journal.hidesValues)
-    return { outcome: await outcomeOfCall(this.#runner.journal.children, call.stored as StoredStep, children) }
+    const step = call.stored as StoredStep
+    const outcome = await outcomeOfCall(this.#runner.journal.children, step, children)
+    // A receipt replaces the replay data.
+    const digests = step.replay?.digests ?? children.digests
+    return { outcome, replay: digests && { digests } }
   }
 
   /** Returns false if some of its children are not sent. */

@@ -26,7 +26,6 @@ let count = 0
 async function sendAndWait(number) {
   const job = await echo.enqueue(number)
   print('sent', number)
-  // Unlike a send, a publish is not retried when its outcome is unknown.
   await app.publish('sent', number).catch(reporter('publish'))
   print('result', await job.result())
 }

@@ -77,6 +77,8 @@ fn plan(job: &Job) -> Vec<NewCall> {
             jobs: (0..total).map(|_| draw_job(&mut random)).collect(),
             timeout: random.chance(300).then(|| Span::seconds(random.one_of(&[0, 5, 20, 60]))),
             detached: random.chance(150),
+            // The longer ones have an entry of their own.
+            replay: (total > 1).then(|| "1".repeat(50 * total as usize).into()),
         }
     };
     NAMES[..count].iter().map(draw).collect()
@@ -103,7 +105,14 @@ impl World {
                 Some((step, call)) if step.row.state == StepState::Pending && call.started < call.total => {
                     return self.upload(job, new, call.started);
                 }
-                Some(_) => {}
+                Some((step, _)) => {
+                    let short = step.row.short_replay.as_deref().map_or(0, str::len);
+                    let bytes = short + step.row.long_replay_bytes as usize;
+                    demand!(
+                        bytes == new.replay.as_deref().map_or(0, str::len),
+                        "{step:?} lost its replay data"
+                    );
+                }
             }
         }
         let unreceived: Vec<_> = calls.iter().filter(|(step, _)| step.row.order == Some(0)).collect();

@@ -131,6 +131,7 @@ impl World {
             jobs: vec![(FAIR.into(), self.draw_job(FAIR))],
             timeout: None,
             detached: false,
+            replay: None,
         };
         let outcome = self.call(JobCommand::Call((*job.queue).into(), call.into()))?;
         if matches!(outcome, None | Some(JobOutcome::Called(StepStored::Refused(_)))) {

@@ -41,6 +41,8 @@ pub struct NewCall {
     pub timeout: Option<Span>,
     /// Whether its children are never cancelled.
     pub detached: bool,
+    /// JSON that only workers interpret. It is stored when the call is opened.
+    pub replay: Option<Arc<str>>,
 }
 
 /// A value, or the reason why the call can never be made.
@@ -164,7 +166,7 @@ impl Transaction<'_> {
         call.deadline = new.timeout.map(|span| self.core.jump.end(self.now, span.duration()));
         call.progress.started = 0;
         call.progress.detached = new.detached;
-        let row = StepRow {
+        let mut row = StepRow {
             kind: StepKind::Call,
             name: new.name.clone(),
             occurrence: new.occurrence,
@@ -174,17 +176,18 @@ impl Transaction<'_> {
             call: Some(Box::new(call.progress.clone())),
             ..StepRow::default()
         };
+        let long_replay = row.set_replay(new.replay.as_ref());
         if let Some(reason) = refusal(parent, &row, old.map(|step| &*step.row)) {
             return Ok(Err(reason));
         }
         let mut next = parent.clone();
         let step = if let Some(old) = old {
-            let step = StepView { row: row.into(), ..old.clone() };
+            let step = StepView { row: row.into(), long_replay, ..old.clone() };
             self.rewrite(&mut next, &old.row, &step);
             step
         } else {
             self.extend_index(&mut next)?;
-            self.append(&mut next, row, None, None)
+            self.append(&mut next, row, None, long_replay)
         };
         call.number = step.number;
         self.writes.calls.insert(call.progress.id, Arc::new(call));

@@ -51,7 +51,11 @@ pub(crate) async fn publish(
     let body = read(app, parts, body).await?;
     let body = request::PUBLISH.parse(&body)?;
     let (event, job) = (body.get("event").boxed().unwrap_or_default(), job_input::new_job(body.get("job"))?);
-    Ok(results(&submit(app, target, requests::publish_job(event, job)).await?))
+    let seed = job_input::job_id(body.get("id_seed"));
+    if seed.is_some() && job.id.is_some() {
+        return Err(job_input::excluded("id_seed", "job.id"));
+    }
+    Ok(results(&submit(app, target, requests::publish_job(event, job, seed)).await?))
 }
 
 pub(crate) async fn flow(

@@ -40,7 +40,7 @@ impl Core {
             }),
             C::CreateBatch(new, add) => check(&new.queue, &new.job).and(check_members(add)),
             C::Flow(jobs) => jobs.iter().try_for_each(|own| check(&own.queue, &own.job)),
-            C::Publish(event, job) => {
+            C::Publish(event, job, _) => {
                 let subscribers = self.jobs.queues.values().filter(|queue| queue.events.contains(event));
                 subscribers
                     .filter(|queue| self.reaches(queue.queue))

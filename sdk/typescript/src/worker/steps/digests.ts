@@ -1,0 +1,35 @@
+/** Summarizes a call's children, so that a later run can tell whether it passes the same ones in the same order. */
+
+import { createHash } from 'node:crypto'
+import type { NewJob } from '../../wire/types.js'
+import type { Digests } from './types.js'
+
+/** The result of `task.prepare`, or a job that names its queue. */
+type Child = { queue: { name: string }; job: NewJob<unknown> } | (NewJob<unknown> & { queue: string })
+
+const BYTES = 6
+
+/** Returns nothing for a single child, or if one is invalid, which sending it reports. */
+export function digestsOf(jobs: readonly unknown[]): Digests | undefined {
+  if (jobs.length < 2) return undefined
+  const ordered = createHash('sha256')
+  let sum = 0
+  for (const job of jobs) {
+    const identity = identityOf(job as Child)
+    if (identity === undefined) return undefined
+    const hash = createHash('sha256').update(identity).digest()
+    ordered.update(hash)
+    sum = (sum + hash.readUIntBE(0, BYTES)) % 256 ** BYTES
+  }
+  return { ordered: ordered.digest().toString('hex', 0, BYTES), unordered: sum.toString(16) }
+}
+
+/** Leaves out the options that only schedule a child, such as a start time that is computed in each run. */
+function identityOf(child: Child): string | undefined {
+  try {
+    const [queue, job] = 'job' in child ? [child.queue.name, child.job] : [child.queue, child]
+    return JSON.stringify([queue, job.data, job.id, job.group, job.singletonKey, job.dedupKey])
+  } catch {
+    return undefined
+  }
+}
