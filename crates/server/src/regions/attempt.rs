@@ -57,7 +57,7 @@ async fn merge_batches(earlier: Response, later: Response) -> Attempt {
 
 /// Restates the failure of a send, or of its parts, that one of its attempts may have stored.
 pub(super) async fn as_uncertain(result: Attempt) -> Attempt {
-    if is_complete(&result) || is_invalid(&result) || !is_success(&result) && is_uncertain(&result) {
+    if is_complete(&result) || is_malformed(&result) || !is_success(&result) && is_uncertain(&result) {
         return result;
     }
     let response = result.map_err(|error| unknown(&error.problem("").detail))?;
@@ -67,11 +67,22 @@ pub(super) async fn as_uncertain(result: Attempt) -> Attempt {
         return Err(unknown(refusal["error"].as_str().unwrap_or(status.as_str())));
     }
     let (head, mut results) = split_batch(response).await?;
-    for failed in results.iter_mut().filter(|result| result["retryable"] == true) {
+    let may_be_stored = |result: &&mut Value| {
+        result["status"] == "failed" && result["statusCode"] != StatusCode::BAD_REQUEST.as_u16()
+    };
+    for failed in results.iter_mut().filter(may_be_stored) {
+        failed["retryable"] = true.into();
         failed["statusCode"] = StatusCode::INTERNAL_SERVER_ERROR.as_u16().into();
         failed["error"] = unknown(failed["error"].as_str().unwrap_or_default()).problem("").detail.into();
     }
     Ok(join_batch(head, &results))
+}
+
+/// Returns whether no region would store the send. Other refusals can come from a proxy, or from one region's limits.
+fn is_malformed(result: &Attempt) -> bool {
+    result.as_ref().is_ok_and(|response| {
+        response.status() == StatusCode::BAD_REQUEST && response.headers().contains_key(ERROR_CODE)
+    })
 }
 
 fn unknown(cause: &str) -> ApiError {
@@ -157,6 +168,21 @@ mod tests {
         for body in [Body::from(r#"{"results":["#), stalled] {
             let partial = Response::builder().header(ERROR_CODE, "storage_unavailable").body(body);
             assert!(is_uncertain(&read_whole(Ok(partial.expect("valid"))).await));
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_malformed_send_is_known_not_to_be_stored() {
+        let cases = [
+            (400, Some("invalid_field"), false),
+            (400, None, true),
+            (404, None, true),
+            (413, Some("too_large"), true),
+        ];
+        for (status, code, expected) in cases {
+            let mut refusal = Response::builder().status(status).body(Body::empty()).expect("valid");
+            refusal.headers_mut().extend(code.map(|code| (ERROR_CODE, code.parse().expect("valid"))));
+            assert_eq!(is_uncertain(&as_uncertain(Ok(refusal)).await), expected, "{status}");
         }
     }
 }

@@ -81,16 +81,20 @@ async fn send_separately(
     }
     let is_stored =
         |result: &Result<_, _>| matches!(result, Ok(BatchResult::Sent { .. } | BatchResult::Deferred));
-    if let Some(at) = results.iter().position(Result::is_err).filter(|_| !results.iter().any(is_stored)) {
+    // The batch's error must show that a part may be stored, or else that its region is down.
+    let errors =
+        results.iter().enumerate().filter_map(|(at, result)| Some((at, result.as_ref().err()?.code())));
+    let worst = errors.min_by_key(|(_, code)| (*code != ErrorCode::OutcomeUnknown, !OUTAGES.contains(code)));
+    if let Some((at, _)) = worst.filter(|_| !results.iter().any(is_stored)) {
         results.swap_remove(at)?;
     }
-    let codes = results.iter().filter_map(|result| result.as_ref().err()).map(ApiError::code);
-    let code = codes.max_by_key(|code| (*code == ErrorCode::OutcomeUnknown, OUTAGES.contains(code)));
     let results: Vec<_> =
         results.into_iter().map(|result| result.unwrap_or_else(|error| failed(&error.into()))).collect();
     let mut response = respond(&results);
     // After an outage, the server that gave the batch its ID defers all of it. No part is stored twice.
-    response.headers_mut().extend(code.map(|code| (ERROR_CODE, HeaderValue::from_static(code.as_str()))));
+    response
+        .headers_mut()
+        .extend(worst.map(|(_, code)| (ERROR_CODE, HeaderValue::from_static(code.as_str()))));
     Ok(response)
 }
 
