@@ -193,7 +193,7 @@ def test_a_lost_response_duplicates_nothing(proxy):
     asyncio.run(flow.aenqueue())
     assert lost
     lost = proxy.lose_once(":publish")
-    [published] = app.publish("event")
+    [published] = app.publish("event", id=None)
     assert lost and published.created and queue.get().ready_count == 3
     lost = proxy.lose_once(":send", b"message_ids")
     app.queue("plain").send(1)

@@ -281,13 +281,16 @@ test('a call that nothing awaits runs, with a warning unless it is detached', as
 })
 
 test("a replay never gets other children's results silently", async () => {
-  const echo = declare((item) => item)
+  const echo = declare(({ item }) => item)
+  let runs = 0
+  const inputOf = (item) => (runs % 2 ? { item, other: 0 } : { other: 0, item })
   let list
   const parent = declare(async (_, job) => {
+    runs += 1
     await job.step('fails', () => refuse('so the receipt has replay data of its own')).catch(() => {})
     const results = await job.callAll(
       'c',
-      list.map((item) => echo.prepare(item, { startAt: new Date() }))
+      list.map((item) => echo.prepare(inputOf(item), { startAt: new Date() }))
     )
     await job.receiveSignal('go')
     return results

@@ -1,6 +1,7 @@
 // Sends to several queues, when a response is lost or the server is older.
 
 import assert from 'node:assert/strict'
+import { randomUUID } from 'node:crypto'
 import { test } from 'node:test'
 import { Millpond } from 'millpond'
 import { PgBoss } from 'millpond/pg-boss'
@@ -73,4 +74,18 @@ test('a flow of tasks whose response is lost is stored once', async (t) => {
   loseOnce(proxy, ':flow')
   await flow.enqueue()
   assert.deepEqual(await idsIn(task.queue), [id])
+
+  const named = app.flow()
+  named.add('first', task.prepare(undefined, { id: randomUUID() }))
+  named.add('second', task.prepare())
+  loseOnce(proxy, ':flow')
+  await assert.rejects(named.enqueue(), { code: 'connection_lost', effect: 'unknown' })
+})
+
+test('a flow conflicts with an earlier job of its ID, however that is written', async () => {
+  const task = fixture.millpond.task('taken', () => {})
+  const { id } = await task.enqueue()
+  const flow = fixture.millpond.flow()
+  flow.add('again', task.prepare(undefined, { id: id.replaceAll('-', '') }))
+  await assert.rejects(flow.enqueue(), { code: 'job_conflict' })
 })

@@ -141,7 +141,7 @@ class Sender:
                     "/jobs:publish", lambda traced: fields | {"job": traced[0]}, [job], carrier, linked_queues(job)
                 )
 
-            seed = {} if "id" in job else {"id_seed": new_id()}
+            seed = {} if job.get("id") else {"id_seed": new_id()}
             try:
                 response = yield from post({"event": event} | seed)
             except MillpondError as error:
@@ -190,7 +190,7 @@ class Sender:
         while True:
             carrier = carrier if now() >= server.untraced_until else {}
             content = body(with_context(jobs, carrier))
-            idempotent = not jobs or "id" in jobs[0] or "repeat" in jobs[0] or "id_seed" in content
+            idempotent = not jobs or bool(jobs[0].get("id")) or "repeat" in jobs[0] or "id_seed" in content
             try:
                 return (yield from server.request("POST", path, content, idempotent=idempotent, deadline=deadline))
             except MillpondError as error:

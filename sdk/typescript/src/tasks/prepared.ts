@@ -77,7 +77,7 @@ export class FlowBuilder {
     }
     const dependsOn = parents.map((parent: JobHandle) => this.#refs.get(parent) as string)
     const id = canonicalJobId(String(prepared.job.id ?? newJobId()))
-    if (id !== prepared.job.id) this.#generatedIds.push(id)
+    if (!prepared.job.id) this.#generatedIds.push(id)
     const job = { ...prepared.job, id, ref, queue: prepared.task.name, dependsOn, onParentFailure }
     const handle = prepared.task.handle({ id })
     this.#jobs.set(ref, { prepared, job })
@@ -95,7 +95,9 @@ export class FlowBuilder {
       for (const { prepared, job } of members) await prepared.task.checkAndPrice(job, `${job.ref}.input`)
       const { queues, session } = this.#registry
       const jobs = members.map(({ job }) => job)
-      const send = () => sendFlow(session, jobs, options, true)
+      // A conflict names only the first job, whose ID must show that it was with an earlier try.
+      const idempotent = jobs[0]?.id === this.#generatedIds[0]
+      const send = () => sendFlow(session, jobs, options, idempotent)
       try {
         await queues.sendTo(queuesOf(members.map(({ prepared }) => prepared)), send)
       } catch (error) {

@@ -141,6 +141,8 @@ test('a planted secret is nowhere on the server', async (t) => {
   for (const [name, place] of Object.entries({ dump, sql, http: JSON.stringify(proxy.requests) })) {
     assert.ok(has(place, '$encoded'), name)
     assert.ok(!has(place, SECRET), name)
+    // A hash of a call's payloads would confirm a guess.
+    assert.ok(!has(place, 'unordered'), name)
   }
 
   await t.test('a batch with db is split by its encoded size', async (t) => {

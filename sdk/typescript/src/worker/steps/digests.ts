@@ -1,6 +1,7 @@
 /** Summarizes a call's children, so that a later run can tell whether it passes the same ones in the same order. */
 
 import { createHash } from 'node:crypto'
+import { isObject } from '../../base/errors.js'
 import type { NewJob } from '../../wire/types.js'
 import type { Digests } from './types.js'
 
@@ -28,8 +29,14 @@ export function digestsOf(jobs: readonly unknown[]): Digests | undefined {
 function identityOf(child: Child): string | undefined {
   try {
     const [queue, job] = 'job' in child ? [child.queue.name, child.job] : [child.queue, child]
-    return JSON.stringify([queue, job.data, job.id, job.group, job.singletonKey, job.dedupKey])
+    return JSON.stringify([queue, job.data, job.id, job.group, job.singletonKey, job.dedupKey], sortKeys)
   } catch {
     return undefined
   }
+}
+
+/** The order of an object's keys can depend on timing. */
+function sortKeys(_: string, value: unknown): unknown {
+  if (!isObject(value) || Array.isArray(value)) return value
+  return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
 }
