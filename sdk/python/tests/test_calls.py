@@ -4,6 +4,7 @@ import asyncio
 import pickle
 from collections import Counter
 from datetime import UTC, date, datetime
+from uuid import uuid4
 
 import pytest
 from hypothesis import HealthCheck, example, given, settings
@@ -180,7 +181,8 @@ def test_a_replay_never_gets_the_results_of_other_jobs_silently(either, caplog):
     def parent():
         job = current_job()
         items = lists.pop(0) if len(lists) > 1 else lists[0]
-        results = job.call_all("items", [echo.using(start_at=datetime.now(UTC)).prepare(item) for item in items])
+        jobs = [echo.using(id=uuid4(), start_at=datetime.now(UTC)).prepare(item) for item in items]
+        results = job.call_all("items", jobs)
         job.receive_signal("go")
         return results
 

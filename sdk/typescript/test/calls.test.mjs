@@ -1,6 +1,7 @@
 // Jobs that call jobs: results, errors, and every way in which a child or its caller can end.
 
 import assert from 'node:assert/strict'
+import { randomUUID } from 'node:crypto'
 import { beforeEach, test } from 'node:test'
 import fc from 'fast-check'
 import { CallError, CallTimeoutError, TerminalError } from 'millpond'
@@ -290,7 +291,7 @@ test("a replay never gets other children's results silently", async () => {
     await job.step('fails', () => refuse('so the receipt has replay data of its own')).catch(() => {})
     const results = await job.callAll(
       'c',
-      list.map((item) => echo.prepare(inputOf(item), { startAt: new Date() }))
+      list.map((item) => echo.prepare(inputOf(item), { id: randomUUID(), startAt: new Date() }))
     )
     await job.receiveSignal('go')
     return results

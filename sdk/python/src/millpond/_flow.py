@@ -50,7 +50,10 @@ class Flow:
         return handle
 
     def _enqueue(self, *, connection: object = None) -> Operation[None]:
-        """Sends the jobs, in the transaction of `connection` if it is given. It is safe to repeat after an error."""
+        """Sends the jobs, in the transaction of `connection` if it is given. It is safe to repeat after an error.
+
+        If the first job has your own `id`, a repeat of a stored flow fails with `job_conflict`.
+        """
         if not self._jobs:
             return
         self._sent = True

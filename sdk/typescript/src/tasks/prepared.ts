@@ -85,7 +85,10 @@ export class FlowBuilder {
     return handle as JobHandle<Result>
   }
 
-  /** Sends all jobs or none, in the transaction `db` if it is given. It is safe to repeat after an error. */
+  /**
+   * Sends all jobs or none, in the transaction `db` if it is given. It is safe to repeat after an error. If the first job
+   * has your own `id`, a repeat of a stored flow fails with `job_conflict`.
+   */
   enqueue(options: InTransaction = {}): Promise<void> {
     return this.#registry.sending(async () => {
       refuseUnknown(options, ['db'])

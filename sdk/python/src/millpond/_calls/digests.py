@@ -9,8 +9,8 @@ from .._records import Wire
 from .._send import PreparedJob
 
 _BYTES = 6
-# Other options only schedule a child, such as a start time that is computed in each run.
-_IDENTITY = ("data", "id", "group", "singleton_key", "dedup_key")
+# Other options, such as an ID or a start time, can be computed in each run without changing a child's result.
+_IDENTITY = ("data", "group", "singleton_key", "dedup_key")
 # The order of a dict can come from a set, and so differ between processes.
 _encoder = json.JSONEncoder(sort_keys=True)
 

@@ -25,11 +25,11 @@ export function digestsOf(jobs: readonly unknown[]): Digests | undefined {
   return { ordered: ordered.digest().toString('hex', 0, BYTES), unordered: sum.toString(16) }
 }
 
-/** Leaves out the options that only schedule a child, such as a start time that is computed in each run. */
+/** Leaves out the options that can be computed in each run without changing a child's result, such as its ID. */
 function identityOf(child: Child): string | undefined {
   try {
     const [queue, job] = 'job' in child ? [child.queue.name, child.job] : [child.queue, child]
-    return JSON.stringify([queue, job.data, job.id, job.group, job.singletonKey, job.dedupKey], sortKeys)
+    return JSON.stringify([queue, job.data, job.group, job.singletonKey, job.dedupKey], sortKeys)
   } catch {
     return undefined
   }
