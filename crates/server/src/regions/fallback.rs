@@ -135,7 +135,10 @@ impl DeferrableSend<'_> {
             if is_complete(&result) || is_rejected && !is_success(&best) {
                 return result;
             }
-            best = combine(best, result).await;
+            // A neighbour that has tried the region too gives its refusal as an unknown outcome.
+            let has_cause =
+                matches!(place, Place::Neighbour(_)) && failed_with(&result, ErrorCode::OutcomeUnknown);
+            best = if has_cause && !is_success(&best) { result } else { combine(best, result).await };
         }
         // The first attempt did not wait, and the region may be slow or recover at once.
         if !is_first_server || !self.rewind() {

@@ -60,10 +60,14 @@ async fn a_batch_that_its_own_region_fails_to_commit_is_deferred_and_stored_once
 
 #[tokio::test]
 async fn a_send_that_no_neighbour_defers_fails_with_the_cause() {
-    for (never_defers, cause) in [(false, "cannot defer the send"), (true, "unknown")] {
+    let refused = "cannot defer the send";
+    for (never_defers, proxy, cause) in
+        [(false, Proxy::Up, refused), (false, Proxy::Down, refused), (true, Proxy::Up, "unknown")]
+    {
         let pair = Pair::start(Options { knows_neighbour: true, never_defers, ..Options::default() }).await;
         let [_, key] = pair.key(HOME, "events:publish", never_defers).await;
         sent(&pair.post_home(&key, TOPIC, b"1".to_vec()).await);
+        pair.set(proxy);
         pair.home_disk.set_outage(HOME, Some(Outage::After { commits: 0, is_stored: false }));
         let (status, text) = error(&pair.passing_time(pair.post_home(&key, TOPIC, b"2".to_vec())).await);
         assert!(status == 500 && text.contains(cause), "{text}");
