@@ -58,7 +58,7 @@ def start_tour(tasks, value, connection=None):
 def check_tour(handle, value):
     assert handle.result(WAIT) == [value] * 6
     assert handle.get().data["args"] == [value]
-    steps = {step.name: step.result for step in handle.steps()}
+    steps = {step.name: step.result for step in handle.steps() if step.kind != "signal"}
     assert [steps["copy"], steps["go"], steps["one"].get("output")] == [value] * 3
     *events, result = handle.events()
     assert [event.data for event in events if event.type == "chunk"] == [value]
