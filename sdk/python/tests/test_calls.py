@@ -207,6 +207,20 @@ def test_a_replay_never_gets_the_results_of_other_jobs_silently(either, caplog):
     check()
 
 
+@settings(max_examples=30, deadline=None, suppress_health_check=list(HealthCheck))
+@given(st.lists(st.text(max_size=3) | st.integers(), unique=True), st.data())
+def test_equal_sets_give_equal_payloads(items, data):
+    @Millpond(url="http://127.0.0.1:1").task(typed=True)
+    def tag(tags: set[str | int], nested: dict[str, list[frozenset[int]]]): ...
+
+    def payload(order):
+        numbers = frozenset(8 * items.index(item) for item in order)
+        return tag.prepare(set(order), {"a": [numbers]}).fields["data"]
+
+    assert payload(items) == payload(data.draw(st.permutations(items)))
+    assert payload(items)["args"][1] == {"a": [[8 * index for index in range(len(items))]]}
+
+
 def test_misuse_fails_the_job_by_the_calls_name_even_if_it_is_caught(either):
     app, drain = either
     text = app.queue_task("text")(lambda: "text")

@@ -41,6 +41,17 @@ def with_utc_times(value: Any, dumped: object) -> object:
     return dumped
 
 
+def with_sorted_sets(value: Any, dumped: object) -> object:
+    """A set's order differs between processes, and a replayed call must write equal arguments in the same way."""
+    dumped = _map_parts(with_sorted_sets, value, dumped, set())
+    if not isinstance(value, set | frozenset) or not isinstance(dumped, list):
+        return dumped
+    try:
+        return sorted(dumped)
+    except TypeError:
+        return sorted(dumped, key=repr)
+
+
 def _map_parts(convert: Callable[[Any, object], object], value: Any, dumped: object, omitted: set[str]) -> object:
     if getattr(type(value), "__pydantic_root_model__", False):
         return convert(value.root, dumped)

@@ -15,7 +15,7 @@ from typing import Any
 
 from .._errors import MillpondError, hides_values, invalid_field
 from .._warnings import warn_once
-from .dumped import differences, with_utc_times, without_defaults, without_unset_nulls
+from .dumped import differences, with_sorted_sets, with_utc_times, without_defaults, without_unset_nulls
 from .json import copy_json, encode
 
 _PYDANTIC_MIN = (2, 11)
@@ -170,7 +170,7 @@ class Types:
                     f"a {type(value).__name__} is written with its field names, because it cannot load its own aliases; "
                     "use alias instead of serialization_alias"
                 )
-        return dumped
+        return dumped if parameter == _RESULT else with_sorted_sets(value, dumped)
 
     def _restorable(self, parameter: str, field: str, value: object, *, by_alias: bool | None) -> object:
         """Returns JSON from which the annotation restores the value. A `by_alias` of None follows each model."""
