@@ -4,11 +4,14 @@ import asyncio
 import pickle
 from collections import Counter
 from datetime import UTC, date, datetime
+from itertools import compress
+from typing import Annotated
 from uuid import uuid4
 
 import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
+from pydantic import BeforeValidator, PlainSerializer
 from support import WAIT, failure
 
 from millpond import (
@@ -221,11 +224,24 @@ def test_equal_sets_give_equal_payloads(items, data):
     assert payload(items)["args"][1] == {"a": [[8 * index for index in range(len(items))]]}
 
 
+def test_a_set_with_its_own_serializer_keeps_its_positions():
+    days = ["mo", "tu", "we"]
+    to_flags = PlainSerializer(lambda chosen: [day in chosen for day in days])
+    from_flags = BeforeValidator(lambda given: set(compress(days, given)) if isinstance(given, list) else given)
+
+    @Millpond(url="http://127.0.0.1:1").task(typed=True)
+    def plan(chosen: Annotated[set[str], to_flags, from_flags]): ...
+
+    assert plan.prepare({"mo"}).fields["data"]["args"] == [[True, False, False]]
+
+
 def test_misuse_fails_the_job_by_the_calls_name_even_if_it_is_caught(either):
     app, drain = either
     text = app.queue_task("text")(lambda: "text")
     number = app.queue_task("text", result=int)
     sizes = iter([1, 2])
+    named = [text.using(id=uuid4()).prepare() for _ in range(2)]
+    orders = iter([named, named[::-1]])
     cases = {
         "prepare()": lambda job: job.call("bad", text),
         "an iterable": lambda job: job.call_all("bad", text.prepare()),
@@ -234,6 +250,7 @@ def test_misuse_fails_the_job_by_the_calls_name_even_if_it_is_caught(either):
         "inside the step": lambda job: job.step("outer", job.call, "bad", text.prepare()),
         "its result is 'text'": lambda job: job.call("bad", number.prepare()),
         "had 1 in an earlier run": lambda job: job.call_all("bad", [text.prepare()] * next(sizes)),
+        "another order": lambda job: job.call_all("bad", next(orders)),
     }
 
     @app.task

@@ -326,6 +326,7 @@ test('misuse fails the job by the name of the call, even if it is caught', async
   queues.push(huge.name)
   await huge.work(() => 'x'.repeat(5 << 20), { onError() {} })
   const growing = []
+  const named = [randomUUID(), randomUUID()].map((id) => child.prepare(1, { id }))
   const cases = [
     [/jobs\[1\]\.input/, (job) => job.callAll('c', [child.prepare(1), child.prepare('a')])],
     [/prepare\(\)/, (job) => job.call('c', child)],
@@ -341,6 +342,7 @@ test('misuse fails the job by the name of the call, even if it is caught', async
       /2 children, but had 1/,
       (job) => growing.push(child.prepare(1)) && Promise.all([job.callAll('c', growing), job.receiveSignal('never')])
     ],
+    [/another order/, (job) => Promise.all([job.callAll('c', named.reverse()), job.receiveSignal('never')])],
     [/\d{7}/, (job) => job.call('c', { queue: huge.name })],
     [/whose ID or key it holds/, (job) => job.call('c', { queue: job.queue, id: job.id })]
   ]

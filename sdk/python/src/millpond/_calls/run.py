@@ -10,7 +10,7 @@ from .._steps import waits
 from .._steps.call import Call, replay_of
 from .._steps.lanes import Lane
 from .._steps.runner import Steps
-from .digests import digests_of
+from .digests import digests_of, is_reordered
 from .outcomes import UnusableOutcome, read_outcomes
 from .request import CallRequest
 from .upload import Upload
@@ -62,10 +62,12 @@ def _check_same_children(steps: Steps, call: Call, total: int, digests: Wire | N
     if call.entry and (stored := call.entry["call"]["total"]) != total:
         steps.gate.fail(f"{subject} has {total} jobs, but had {stored} in an earlier run; {_REMEDY}")
     earlier = replay_of(call.entry).get("digests")
-    if not digests or not earlier or digests["ordered"] == earlier["ordered"]:
+    if not digests or not earlier:
         return
-    if digests["unordered"] == earlier["unordered"]:
+    if is_reordered(digests, earlier):
         steps.gate.fail(f"{subject} has its jobs in another order than in an earlier run; {_REMEDY}")
+    if digests["contents"] == earlier["contents"]:
+        return
     # They may differ only in a timestamp.
     steps.writer.warn(
         f"{subject} has other jobs than in an earlier run, and gets the results of those; compute its inputs in a step",

@@ -170,7 +170,18 @@ class Types:
                     f"a {type(value).__name__} is written with its field names, because it cannot load its own aliases; "
                     "use alias instead of serialization_alias"
                 )
-        return dumped if parameter == _RESULT else with_sorted_sets(value, dumped)
+        return dumped if parameter == _RESULT else self._in_stable_order(parameter, value, dumped)
+
+    def _in_stable_order(self, parameter: str, value: object, dumped: object) -> object:
+        """Sorts its sets, unless a custom serializer or an alias gives their positions a meaning."""
+        if (ordered := with_sorted_sets(value, dumped)) == dumped:
+            return dumped
+        # A model's own validator can raise anything.
+        with suppress(Exception):
+            restored = self._adapter(parameter).validate_json(encode(ordered), by_name=True)
+            if not any(differences(parameter, value, restored)):
+                return ordered
+        return dumped
 
     def _restorable(self, parameter: str, field: str, value: object, *, by_alias: bool | None) -> object:
         """Returns JSON from which the annotation restores the value. A `by_alias` of None follows each model."""

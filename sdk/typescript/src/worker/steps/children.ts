@@ -3,6 +3,7 @@
 import { SnoozeError } from '../delays.js'
 import type { Call } from './call.js'
 import { refusal } from './checks.js'
+import { isReordered } from './digests.js'
 import { CallError, CallTimeoutError } from './errors.js'
 import type { Outcome, StepRunner } from './runner.js'
 import type { ChildOutcome, Children, ChildStore, Journal, StoredStep } from './types.js'
@@ -22,10 +23,11 @@ export function checkSameChildren(journal: Journal, { name, stored }: Call, { jo
     throw refusal(name, `it has ${jobs.length} children, but had ${total} in an earlier run; ${REMEDY}`, 'call')
   }
   const earlier = stored?.replay?.digests
-  if (!digests || !earlier || digests.ordered === earlier.ordered) return
-  if (digests.unordered === earlier.unordered) {
+  if (!digests || !earlier) return
+  if (isReordered(digests, earlier)) {
     throw refusal(name, `its children are in another order than in an earlier run; ${REMEDY}`, 'call')
   }
+  if (digests.contents.ordered === earlier.contents.ordered) return
   // They may differ only in a timestamp.
   const problem = 'has other children than in an earlier run, and gets the results of those'
   journal.warn(`call ${JSON.stringify(name)} ${problem}; compute the list in a step`)

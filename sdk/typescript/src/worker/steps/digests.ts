@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto'
 import { isObject } from '../../base/errors.js'
 import type { NewJob } from '../../wire/types.js'
-import type { Digests } from './types.js'
+import type { Digests, Hashes } from './types.js'
 
 /** The result of `task.prepare`, or a job that names its queue. */
 type Child = { queue: { name: string }; job: NewJob<unknown> } | (NewJob<unknown> & { queue: string })
@@ -13,26 +13,37 @@ const BYTES = 6
 /** Returns nothing for a single child, or if one is invalid, which sending it reports. */
 export function digestsOf(jobs: readonly unknown[]): Digests | undefined {
   if (jobs.length < 2) return undefined
+  const children = jobs as readonly Child[]
+  try {
+    const ids = children.map((child) => ('job' in child ? child.job : child).id)
+    return { contents: hashesOf(children, contentOf), ids: ids.some(Boolean) ? hashesOf(ids, String) : undefined }
+  } catch {
+    return undefined
+  }
+}
+
+/** Returns whether the children are those of an earlier run in another order, by their contents or by their IDs. */
+export function isReordered(digests: Digests, earlier: Digests): boolean {
+  const differsInOrder = (own?: Hashes, other?: Hashes) =>
+    own?.unordered === other?.unordered && own?.ordered !== other?.ordered
+  return differsInOrder(digests.contents, earlier.contents) || differsInOrder(digests.ids, earlier.ids)
+}
+
+function hashesOf<Item>(items: readonly Item[], textOf: (item: Item) => string): Hashes {
   const ordered = createHash('sha256')
   let sum = 0
-  for (const job of jobs) {
-    const identity = identityOf(job as Child)
-    if (identity === undefined) return undefined
-    const hash = createHash('sha256').update(identity).digest()
+  for (const item of items) {
+    const hash = createHash('sha256').update(textOf(item)).digest()
     ordered.update(hash)
     sum = (sum + hash.readUIntBE(0, BYTES)) % 256 ** BYTES
   }
   return { ordered: ordered.digest().toString('hex', 0, BYTES), unordered: sum.toString(16) }
 }
 
-/** Leaves out the options that can be computed in each run without changing a child's result, such as its ID. */
-function identityOf(child: Child): string | undefined {
-  try {
-    const [queue, job] = 'job' in child ? [child.queue.name, child.job] : [child.queue, child]
-    return JSON.stringify([queue, job.data, job.group, job.singletonKey, job.dedupKey], sortKeys)
-  } catch {
-    return undefined
-  }
+/** Leaves out the options that can be computed in each run, such as an ID or a start time. */
+function contentOf(child: Child): string {
+  const [queue, job] = 'job' in child ? [child.queue.name, child.job] : [child.queue, child]
+  return JSON.stringify([queue, job.data, job.group, job.singletonKey, job.dedupKey], sortKeys)
 }
 
 /** The order of an object's keys can depend on timing. */

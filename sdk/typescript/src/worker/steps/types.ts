@@ -13,9 +13,14 @@ export type ErrorClass = abstract new (...args: never[]) => Error
 export type Loss = [path: string[], type: string, properties: string[]]
 
 /** Two hashes of a call's children, of which only one depends on their order. */
-export interface Digests {
+export interface Hashes {
   ordered: string
   unordered: string
+}
+
+export interface Digests {
+  contents: Hashes
+  ids?: Hashes | undefined
 }
 
 /** What this SDK stores with a step for later runs. The server does not interpret it, but it is a stored format. */
