@@ -4,6 +4,8 @@ import itertools
 from typing import NamedTuple
 
 SIGNALS = ("yes", "no")
+KEYED = "keyed"
+"""A shared name whose steps read their keys."""
 
 
 class Step(NamedTuple):
@@ -86,7 +88,7 @@ class Reader:
         # A deploy that changes a contestant changes the race, and one that moves a repeated name renumbers it.
         if self.deploy_at_run and not is_racing and (version := self.pick(None, None, 1, 2)):
             return Step(None, seconds, only_in_version=version)
-        name = None if self.deploy_at_run else self.pick(None, "shared")
+        name = None if self.deploy_at_run else self.pick(None, None, None, "shared", "shared", KEYED)
         return Step(name, seconds, self.pick((), (), (), (1,), (1,), (1, 2), (2,)), self.pick(None, None, None, 0, 1))
 
 

@@ -1,7 +1,8 @@
 """However often a job is suspended, retried or moved, its handler takes one path.
 
 Once a step has depended on an outcome, every run must see that outcome, in the same order. The exception is the error
-that ended an attempt. A call creates each child once.
+that ended an attempt. A call creates each child once. A step that has read its key and failed is never followed at once by
+a new step of its name, and no other step is refused.
 
 MILLPOND_TEST_HANDLERS sets the number of handlers, and MILLPOND_TEST_SEED selects others.
 """
@@ -13,7 +14,7 @@ import random
 from collections import Counter
 
 import pytest
-from generated_handlers import SIGNALS, Calls, Step, Wait, read_scenario
+from generated_handlers import KEYED, SIGNALS, Calls, Step, Wait, read_scenario
 from hypothesis import HealthCheck, given, seed, settings, strategies
 from simulation import Simulation
 
@@ -116,6 +117,8 @@ class World(Simulation):
         self.seen_counts = {}
         self.version = 1
         self.has_crashed = False
+        self.unrepeated = None
+        """The site of a failure that has read its key, until a step of its name, a sleep or a wait follows it."""
 
     def latency(self):
         return self.random.choice((0, 0.001, 0.001, 0.004, 0.02))
@@ -172,6 +175,7 @@ class World(Simulation):
             self.oracle.seen = []
             self.oracle.cancelled = []
             self.passed_on = set()
+            self.unrepeated = None
             settlement = self.execute()
             if self.oracle.violations or (not self.has_crashed and self.ends_with(settlement)):
                 return self.oracle.violations
@@ -179,6 +183,10 @@ class World(Simulation):
 
     def ends_with(self, settlement):
         errors = roots(self.execution.error) if self.execution.error else []
+        if errors and str(errors[0]).startswith(f"step {KEYED!r} was called again"):
+            # It overrules the task's own error.
+            self.passed_on = set()
+            errors = []
         self.oracle.expect(all(isinstance(each, EXPECTED) for each in errors), repr(errors))
         if errors and all(isinstance(each, CallError | CallTimeoutError) for each in errors):
             self.oracle.expect(settlement.verb == "terminal", f"a retry is spent on {errors}")
@@ -240,6 +248,10 @@ class World(Simulation):
         seen_count = len(self.oracle.seen)
         cancelled = self.oracle.cancelled.copy()
         is_shared = node.name is not None
+        repeated = None
+        if node.name == KEYED:
+            repeated = self.unrepeated if node.retries is None and not self.tries[site] else None
+            self.unrepeated = None
 
         def end(number):
             if number in node.fails_on:
@@ -252,7 +264,10 @@ class World(Simulation):
             return end(number)
 
         def function():
+            if node.name == KEYED:
+                assert current_step().idempotency_key
             if not self.has_crashed:
+                self.oracle.expect(not repeated or self.oracle.has_changed_path, f"new key: {site} after {repeated}")
                 self.oracle.start_step(site, seen_count, cancelled, is_positional=is_shared)
                 self.tries[site] += 1
             return (end_later if node.seconds and self.scenario.is_async else end)(self.tries[site])
@@ -270,12 +285,15 @@ class World(Simulation):
             receive("result", await self.call(job, "step", node.name or site, function))
         except Declined as error:
             receive("failure", error.args[0])
+            if node.name == KEYED and node.retries is None:
+                self.unrepeated = site
             raise
         except asyncio.CancelledError:
             self.oracle.cancelled.append(site)
             raise
 
     async def wait(self, node, site):
+        self.unrepeated = None
         if not node.signal:
             await self.call(current_job(), "sleep_for", site, node.seconds)
             self.see(site, "slept")
@@ -317,6 +335,7 @@ class World(Simulation):
             raise
 
     async def run_first_signal(self, site):
+        self.unrepeated = None
         self.see(site, "signal", current_job().receive_first_signal(SIGNALS).value, is_positional=True)
 
     async def run_sequence(self, site, *branches):

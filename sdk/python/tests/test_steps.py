@@ -49,11 +49,9 @@ def test_a_retry_gets_stored_results_until_they_are_discarded(local, drain):
 
     @local.task(retry_limit=2, **AT_ONCE)
     def pay():
-        for name in "ab":
-            while True:
-                with suppress(AssertionError):
-                    results.append(repr(current_job().step("charge", charge, name=name)))
-                    break
+        for name in "xab":
+            with suppress(AssertionError):
+                results.append(repr(current_job().step("charge", charge, name=name)))
         raise KeyError
 
     handle = pay.enqueue()
@@ -62,7 +60,7 @@ def test_a_retry_gets_stored_results_until_they_are_discarded(local, drain):
     scope = handle.get().raw.get("step_scope", handle.id)
     assert keys == [hashlib.sha256(f"{scope}/{count}/charge".encode()).hexdigest()[:32] for count in (1, 2, 3)]
     assert handle.retry() and drain() and len(keys) == 3
-    assert handle.retry(discard_steps=True) and drain() and len(set(keys)) == 5
+    assert handle.retry(discard_steps=True) and drain() and len(set(keys)) == 6
     assert local.job_queue("default").retry_jobs(handle, discard_steps=True) and handle.steps() == []
 
 

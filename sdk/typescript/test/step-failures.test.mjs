@@ -203,16 +203,14 @@ test('a retry warns during the compensation of its Promise.all, but not during t
   }
 })
 
-test('a name that is repeated after its failure keeps its key only after a wait, and warns', async () => {
-  for (const waits of [true, false]) {
-    const keys = []
-    const handle = await enqueue(async (job) => {
-      const pay = ({ idempotencyKey }) => keys.push(idempotencyKey) === 3 || assert.fail('busy')
-      while (!(await job.step('pay', pay).catch(() => false))) if (waits) await job.sleepFor('pause', 20)
-    })
-    assert.deepEqual([(await finished(handle)).retryCount, keys.length, new Set(keys).size], [0, 3, waits ? 1 : 3])
-    assert.match(await logOf(handle), /"pay" was called again after it failed/)
-  }
+test('a name that is repeated after its failure and a wait keeps its key, and warns', async () => {
+  const keys = []
+  const handle = await enqueue(async (job) => {
+    const pay = ({ idempotencyKey }) => keys.push(idempotencyKey) === 3 || assert.fail('busy')
+    while (!(await job.step('pay', pay).catch(() => false))) await job.sleepFor('pause', 20)
+  })
+  assert.deepEqual([(await finished(handle)).retryCount, keys.length, new Set(keys).size], [0, 3, 1])
+  assert.match(await logOf(handle), /"pay" was called again after it failed/)
 })
 
 /** The outcomes of `mail` (+ or -), the failures of another step (!) and the sleeps, and then the key of each `mail`. */

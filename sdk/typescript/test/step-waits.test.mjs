@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import { test } from 'node:test'
 import * as timers from 'node:timers'
 import { setTimeout } from 'node:timers/promises'
@@ -181,8 +182,8 @@ for (const wait of ['receiveSignal', 'waitForSignal']) {
 
 const STOPS = {
   'releases the job between steps': { waits: true, passedMs: 0, before: [] },
-  'lets a handler of plain steps go on briefly': { waits: false, passedMs: 0, before: ['second', 'closed'] },
-  'then releases its job through finally': { waits: false, passedMs: 200_000, before: ['closed'] }
+  'lets plain steps go on for its whole timeout': { waits: false, passedMs: 450_000, before: ['second', 'closed'] },
+  'then releases their job through finally': { waits: false, passedMs: 500_000, before: ['closed'] }
 }
 let skippedMs = 0
 useClock({ ...timers, now: () => performance.now() + skippedMs })
@@ -195,7 +196,7 @@ for (const [name, { waits, passedMs, before }] of Object.entries(STOPS)) {
       if (waits) await job.sleepFor('now', 0)
       await job.step('first', async () => {
         seen.push('first')
-        stopping = (await starting).stop({ timeoutMs: 1_000_000 })
+        stopping = (await starting).stop({ timeoutMs: 500_000 })
         await setTimeout(0)
         skippedMs += passedMs
       })
@@ -219,9 +220,9 @@ test('a stop unwinds a branch that is awaited later, without an unhandled reject
   let stopping
   const task = declare(async (_, job) => {
     await job.step('first', async () => {
-      stopping = (await starting).stop({ timeoutMs: 1_000_000 })
+      stopping = (await starting).stop({ timeoutMs: 500_000 })
       await setTimeout(0)
-      skippedMs += 200_000
+      skippedMs += 500_000
     })
     const upload = async () => {
       try {
@@ -241,6 +242,34 @@ test('a stop unwinds a branch that is awaited later, without an unhandled reject
   await stopping
   const { state, retryCount } = await drained(handle)
   assert.deepEqual([state, retryCount, seen], ['completed', 0, ['closed', 'upload', 'closed']])
+})
+
+test('so does a stop whose timeout passes during a step', async () => {
+  const seen = []
+  const task = declare(async (_, job) => {
+    const upload = async () => {
+      try {
+        await job.step('upload', async () => {
+          const aborted = once(job.signal, 'abort')
+          void (await starting).stop({ timeoutMs: 0 })
+          await aborted
+        })
+        await job.step('publish', () => seen.push('published'))
+      } finally {
+        seen.push('closed')
+      }
+    }
+    const uploading = upload()
+    await eventually('the branch unwinds', () => seen.length > 0)
+    await setTimeout(0)
+    await uploading.catch(({ code }) => seen.push(code))
+  })
+  const starting = server.client.work({ tasks: [task], handleSignals: false })
+  const handle = await task.enqueue()
+  await eventually('the handler ends', () => seen.length > 1)
+  await (await starting).stop()
+  const { state, retryCount } = await handle.get()
+  assert.deepEqual([state, retryCount, seen], ['created', 0, ['closed', 'worker_stopped']])
 })
 
 test('any other unhandled rejection still ends the process after such a stop', () => {

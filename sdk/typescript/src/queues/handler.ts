@@ -1,6 +1,6 @@
 /** The handlers of the native client: what they receive, and how their results become settlements. */
 
-import { checkFunction, invalidField, MillpondError } from '../base/errors.js'
+import { checkFunction, invalidField, isObject, MillpondError } from '../base/errors.js'
 import { CodecError, decodingError } from '../codec/envelope.js'
 import type { RunningAttempt } from '../send/middleware.js'
 import { failureOf } from '../wire/failure.js'
@@ -12,7 +12,7 @@ import { completeWithHandler, type CompleteOptions } from '../worker/completion.
 import type { Lease } from '../worker/lease.js'
 import { NATIVE_KIND, rejection } from '../worker/native-kind.js'
 import type { Session } from '../worker/session.js'
-import type { Settlement } from '../worker/settlement.js'
+import type { Settlement, StepFailure } from '../worker/settlement.js'
 import { HandlerSteps } from '../worker/steps/handler-steps.js'
 import { LeaseJournal } from '../worker/steps/journal.js'
 import { CallRequests } from './calls/requests.js'
@@ -178,9 +178,7 @@ export function jobKind<Data>(
       const running = middleware.attempt.isEmpty ? handle() : middleware.attempt.run(subjectOf(attempt, leases), handle)
       return [completion(await running)]
     } catch (reason) {
-      const settlement = { ...rejection(reason), stepFailure: steps.failure }
-      if (settlement.verb !== 'fail' || !steps.failure?.isFinal) return [settlement]
-      return [{ ...settlement, verb: 'terminal', delayMs: undefined }]
+      return [withStepFailure(rejection(reason), steps.failure)]
     }
   }
   return { ...NATIVE_KIND, run, announce: announcer(false) }
@@ -212,6 +210,14 @@ export function batchKind<Data>(
     }
   }
   return { ...NATIVE_KIND, run: withoutUndecoded(run), announce: announcer(false) }
+}
+
+function withStepFailure(rejected: Settlement, stepFailure: StepFailure | undefined): Settlement {
+  const settlement = { ...rejected, stepFailure }
+  if (stepFailure?.caught && isObject(rejected.output))
+    settlement.output = { ...rejected.output, caught_failures: stepFailure.caught }
+  if (settlement.verb !== 'fail' || !stepFailure?.isFinal) return settlement
+  return { ...settlement, verb: 'terminal', delayMs: undefined }
 }
 
 function decodingErrorOf({ data, source }: ActiveJob): CodecError | undefined {

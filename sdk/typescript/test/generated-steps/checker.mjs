@@ -1,5 +1,6 @@
 // The guarantee: once a later step has depended on an outcome, every run sees that outcome, in the same order. The one
-// exception is a retry of the error that ended an attempt.
+// exception is a retry of the error that ended an attempt. A step that has read its key and failed is never followed at
+// once by a new step of its name, and no other step is refused.
 
 import assert from 'node:assert/strict'
 
@@ -30,6 +31,17 @@ export class Checker {
     this.#keys.set(site, key)
     if (!this.#case.sharesNames)
       assert.equal(new Set(this.#keys.values()).size, this.#keys.size, 'two sites share a key')
+  }
+
+  /** A new step has started straight after a failure of its name that had read its key. */
+  repeatStarted(site, failedSite) {
+    if (this.#identifiesSites) assert.fail(`${site} got a new key after the failure of ${failedSite}`)
+  }
+
+  /** `failed` is the error for which a step was refused. */
+  repeatRefused(failed) {
+    assert.ok(this.#case.sharesNames, 'a step with its own name was refused')
+    if (this.#identifiesSites) assert.ok(failed.readKey && !failed.isFinal, `the repeat of ${failed.site} was refused`)
   }
 
   dependOn(seen) {

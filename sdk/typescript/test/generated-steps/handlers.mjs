@@ -13,7 +13,8 @@ const step = node('step', {
   ...common,
   takesMs: some(fc.constantFrom(0, 5, 40, 1500), 1, 2),
   failures: fc.constantFrom(0, 0, 0, 1, 1, 2, Infinity),
-  retries: fc.constantFrom(undefined, undefined, undefined, 0, 1)
+  retries: fc.constantFrom(undefined, undefined, undefined, 0, 1),
+  ignoresKey: fc.boolean()
 })
 const sleep = node('sleep', { ...common, ms: length })
 const wait = node('wait', { ...common, signalMs: length, timeoutMs: fc.constantFrom(undefined, 50, DAY / 2) })

@@ -10,6 +10,7 @@ import { TerminalError } from '../../dist/base/errors.js'
 import { jobKind } from '../../dist/queues/handler.js'
 import { Attempt } from '../../dist/worker/attempt.js'
 import { Session } from '../../dist/worker/session.js'
+import { enclosingStep } from '../../dist/worker/steps/run-step.js'
 import { fakeConnection, manualClock } from '../support/clock.mjs'
 import { Checker } from './checker.mjs'
 import { cases, DAY, interpret } from './handlers.mjs'
@@ -19,6 +20,7 @@ const RUNS_MAX = 200
 const never = () => new Promise(() => {})
 const rootOf = (error) => (error.cause ? rootOf(error.cause) : error)
 const isFromCall = (error) => Boolean(error.call ?? (error.cause && isFromCall(error.cause)))
+const isRefusal = (error) => /was called again after it threw/.test(error.message)
 const outcomeOf = (error) => `${rootOf(error).name}: ${rootOf(error).message}`
 
 /** A job, its server, and what the services that it calls have seen. */
@@ -27,6 +29,8 @@ class World {
   server = new MemoryServer(this.clock, (site) => this.checker.childCreated(site))
   tries = new Map()
   signalled = new Set()
+  /** The idempotency key of each name and occurrence. */
+  keys = new Map()
   events = 0
   problems = []
 
@@ -37,6 +41,12 @@ class World {
 
   pause(ms) {
     return ms > 0 ? new Promise((resolve) => this.clock.setTimeout(resolve, ms)) : undefined
+  }
+
+  noteKey(identity, key) {
+    assert.equal(key, this.keys.get(identity) ?? key, `the key of ${identity} changed`)
+    this.keys.set(identity, key)
+    assert.equal(new Set(this.keys.values()).size, this.keys.size, 'two steps share a key')
   }
 
   async workJob() {
@@ -54,7 +64,7 @@ class World {
       clock.fireNext()
     }
     if (server.state === 'failed' && server.retryCount <= RETRY_LIMIT)
-      assert.ok(run.threwFinal, 'the job had retries left')
+      assert.ok(run.threwFinal || run.refusal instanceof TerminalError, 'the job had retries left')
     run.state = 'over'
   }
 
@@ -86,6 +96,8 @@ class Run {
   #seen = []
   /** What the handler had seen when it called each child. */
   #seenBefore = new Map()
+  /** By name, the site of a failure that has read its key, until a step of that name, a sleep or a wait follows it. */
+  #unrepeated = new Map()
   #loop = { stopProgress() {}, completeWithFetch() {}, keepSlot: () => () => {}, onOutlived() {} }
   #world
 
@@ -94,7 +106,7 @@ class Run {
     this.number = number
     const session = new Session(fakeConnection((_, path, options) => this.#request(path, options)))
     const owner = { session, queue: 'q', report() {}, timeoutMs: ({ expireInMs }) => expireInMs, loop: this.#loop }
-    const kind = jobKind(session, (_, job) => this.#handle(job))
+    const kind = jobKind(session, (leased, job) => this.#handle(leased, job))
     new Attempt(owner, kind, [world.server.fetch(String(number))], world.clock.now(), 'run')
   }
 
@@ -108,6 +120,7 @@ class Run {
     const name = world.case.sharesNames ? statement.name : site
     if (type === 'step') return this.observe(site, this.#step(statement, site, name))
     if (type === 'call') return this.observe(site, this.#callChildren(statement, site, name))
+    this.#unrepeated.clear()
     if (type === 'sleep')
       return this.observe(
         site,
@@ -126,6 +139,11 @@ class Run {
       this.#check((checker) => checker.saw(this.#seen))
     }
     const seeError = (error) => {
+      if (isRefusal(error)) {
+        this.refusal ??= error
+        this.#check((checker) => checker.repeatRefused(error.cause))
+        throw error
+      }
       if (this.state === 'running')
         this.#check(() => assert.match(outcomeOf(error), /^(RangeError|SignalTimeoutError|CallTimeoutError)/))
       see(outcomeOf(error))
@@ -151,7 +169,8 @@ class Run {
     return Promise.allSettled(promises)
   }
 
-  async #handle(job) {
+  async #handle(leased, job) {
+    this.leased = leased
     this.job = job
     // A stop unwinds a handler that has used only plain steps.
     await job.race([Promise.resolve()])
@@ -167,27 +186,41 @@ class Run {
     }
   }
 
-  #step({ takesMs, failures, retries }, site, name) {
+  #step({ takesMs, failures, retries, ignoresKey }, site, name) {
     const world = this.#world
     const seen = [...this.#seen]
     if (!world.tries.has(site)) this.unstarted.add(site)
-    const run = async ({ idempotencyKey }) => {
+    const repeated = retries === undefined && !world.tries.has(site) && this.#unrepeated.get(name)
+    this.#unrepeated.delete(name)
+    const run = async (step) => {
+      // The checker must know every key, but reading one changes what may follow a failure.
+      const key = `${enclosingStep(this.leased).keyOccurrence}/${name}`
+      if (!ignoresKey) this.#check(() => world.noteKey(key, step.idempotencyKey))
+      if (repeated) this.#check((checker) => checker.repeatStarted(site, repeated))
       if (this.state === 'over') await never()
       const tries = (world.tries.get(site) ?? 0) + 1
       world.tries.set(site, tries)
       this.unstarted.delete(site)
-      this.#check((checker) => checker.stepStarted(site, idempotencyKey, seen))
+      this.#check((checker) => checker.stepStarted(site, key, seen))
       await this.#fault()
       await world.pause(takesMs[tries % takesMs.length])
       if (tries <= failures)
-        throw Object.assign(new RangeError(`try ${tries} of ${site}`), { site, isFinal: retries !== undefined })
+        throw Object.assign(new RangeError(`try ${tries} of ${site}`), {
+          site,
+          isFinal: retries !== undefined,
+          readKey: !ignoresKey
+        })
       return { site, tries }
     }
     const promise = this.job.step(name, run, { retries })
     const check = (outcome) => outcome.site && this.#check((checker) => checker.stepEnded(site, outcome.site))
     return promise.then(
       (value) => (check(value), value),
-      (error) => (check(error), Promise.reject(error))
+      (error) => {
+        check(error)
+        if (error.readKey && !error.isFinal) this.#unrepeated.set(name, site)
+        return Promise.reject(error)
+      }
     )
   }
 

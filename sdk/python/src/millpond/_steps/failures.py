@@ -22,6 +22,8 @@ from .replayed_error import is_unknown
 from .store import InlineSteps, ServerSteps, StaleLease
 from .writer import Write, Writer
 
+_CAUGHT_STEPS_MAX = 100
+_CAUGHT_REMEDY = "a retry replays the failures of these steps; to run them again, raise their errors in an ExceptionGroup or as a cause"
 _RUNS_AGAIN = {"retry": True, "retry_delay": "0s"}
 _CALLERS_OF_TASKS = ("millpond", "asyncio", "concurrent", "contextlib", "asgiref", "django", "django_tasks")
 
@@ -34,6 +36,8 @@ class Blame(NamedTuple):
     is_final: bool = False
     runs_again: bool = False
     """Whether the job is released, because only a replay of an old failure has ended it."""
+    caught: Wire | None = None
+    """Set if the task has passed no error on, although steps have failed that its retry will not run again."""
 
 
 class Failures:
@@ -146,7 +150,9 @@ class Failures:
             self._warn_of_snooze()
         yield from self._show([_superseded(write) for write in self._writer.unsaved if _is_real_failure(write)])
         named = [call.entry for call in calls if call.entry and (call in repeated or call.entry.get("final"))]
-        return Blame(self._store.supersede(named), calls[0].key.name if calls else None, is_final, runs_again)
+        if not calls:
+            return Blame({}, caught=self._caught())
+        return Blame(self._store.supersede(named), calls[0].key.name, is_final, runs_again)
 
     def free(self) -> list[BaseException | None]:
         errors = [call.error for call in self._calls]
@@ -156,6 +162,12 @@ class Failures:
         self._returned.clear()
         self._held.clear()
         return errors
+
+    def _caught(self) -> Wire | None:
+        """Explains why a summary of failed steps ends every retry too. A refund and a new error make the same calls."""
+        stored = [call for call in self._calls if call.key.kind == "run" and call.state == "failed"]
+        steps = list(dict.fromkeys(call.key.name for call in stored if not call.entry.get("final")))
+        return {"steps": steps[:_CAUGHT_STEPS_MAX], "remedy": _CAUGHT_REMEDY} if steps else None
 
     def _are_old(self, calls: list[Call]) -> Operation[bool]:
         """Returns whether each failure was replayed from an attempt that has already failed."""

@@ -13,7 +13,7 @@ from typing import Any
 from uuid import UUID
 
 from .._step_call import StepContext
-from .call import Call, replay_of
+from .call import Call, StepKey, replay_of
 from .journal import Journal
 from .writer import Writer
 
@@ -47,6 +47,10 @@ class Repeats:
         self._kept: dict[Call, int] = {}
         """The occurrence whose key a call has taken over."""
         self._doubtful: set[Call] = set()
+        self._immediate: dict[Call, Call] = {}
+        """The failed call that a new one repeats at once, with the same arguments, after its key was read."""
+        self._read: set[StepKey] = set()
+        """The calls whose key this or an earlier try has read, so that a service may have acted on it."""
         self._changed: set[str] = set()
         self._last_wait_position = 0
 
@@ -55,6 +59,8 @@ class Repeats:
     ) -> BaseException | None:
         """Returns what a step of this name has raised last."""
         name = call.key.name
+        if replay_of(call.entry).get("read_key"):
+            self._read.add(call.key)
         if digest := _digest(self._scope, function):
             call.replay["arguments"] = digest
             if call.state != "absent" and replay_of(call.entry).get("arguments", digest) != digest:
@@ -71,9 +77,20 @@ class Repeats:
             is_same = digest == failed.replay.get("arguments")
             if has_waited and is_same:
                 self._kept[call] = self._kept.get(failed, failed.key.occurrence)
+                if failed.key in self._read:
+                    self._read.add(call.key)
+            elif is_same and failed.key in self._read and not call.entry and not failed.entry.get("final"):
+                self._immediate[call] = failed
             if not digest or has_waited != is_same:
                 self._doubtful.add(call)
         return self._raised.get(name)
+
+    def has_read_key(self, call: Call) -> bool:
+        return call.key in self._read
+
+    def failure_repeated_by(self, call: Call) -> Call | None:
+        """Returns the failed call whose effect this one could repeat with a new key, or be skipped for with the old."""
+        return self._immediate.get(call)
 
     def note_error(self, call: Call, error: BaseException) -> None:
         self._failed[call.key.name] = call, self._journal.position
@@ -88,19 +105,24 @@ class Repeats:
     def step_context(self, call: Call) -> StepContext:
         _, name, occurrence = call.key
         key = hashlib.sha256(f"{self._scope}/{self.identity(call)}".encode()).hexdigest()[:32]
-        if call not in self._doubtful:
-            return StepContext(self._job_id, name, occurrence, key)
-        message = (
-            f"step {name!r} is repeated after it failed, with {'the same' if call in self._kept else 'a new'} "
-            "idempotency key; use job.using(retries=…) for a retry, or give each item its own name"
-        )
         step = _WatchedStep(self._job_id, name, occurrence, key)
-        vars(step)["on_read"] = functools.partial(self._writer.warn, message, f"key {name}")
+        vars(step)["on_read"] = functools.partial(self._note_read, call)
         return step
 
     def free(self) -> None:
         self._failed.clear()
         self._raised.clear()
+        self._immediate.clear()
+
+    def _note_read(self, call: Call) -> None:
+        self._read.add(call.key)
+        if call in self._doubtful:
+            name = call.key.name
+            self._writer.warn(
+                f"step {name!r} is repeated after it failed, with {'the same' if call in self._kept else 'a new'} "
+                "idempotency key; use job.using(retries=…) for a retry, or give each item its own name",
+                f"key {name}",
+            )
 
 
 def _digest(scope: str, function: "functools.partial[object]") -> str | None:

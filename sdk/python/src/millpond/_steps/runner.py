@@ -110,14 +110,20 @@ class Steps:
         """A call's jobs are still sent after the task has returned. After an error, its retry sends the rest."""
         self.check_try(is_retry=self._has_raised)
 
-    def refuse_repeat(self, name: str, cause: BaseException) -> NoReturn:
-        """An older server stores no failure, so a later run could not tell which call a result belongs to."""
-        reason = f"{type(cause).__name__}: {cause}".removesuffix(": ")
-        remedy = "give each item its own name, or retry inside the step"
-        error = MillpondError("invalid_state", f"step {name!r} was called again after it raised ({reason}); {remedy}")
-        error.__cause__ = cause
-        self._refusal = self._refusal or error
+    def refuse_new_key(self, failed: Call) -> NoReturn:
+        """Fails the attempt. Its retry runs the failed call again, which suits a loop of tries and one of items."""
+        remedy = "give each item its own name, or use job.using(retries=…)"
+        if failed.state == "absent":
+            self._refuse(failed.key.name, failed.error, remedy)
+        # Running the failed call again could add its effect to that of a fallback.
+        problem = _repeat_problem(failed.key.name, failed.error)
+        error = TerminalError(f"{problem}; a retry cannot run it again, since other steps have started; {remedy}")
+        error.__cause__ = failed.error
         self.gate.halt(error)
+
+    def refuse_unstored_repeat(self, name: str, cause: BaseException) -> NoReturn:
+        """An older server stores no failure, so a later run could not tell which call a result belongs to."""
+        self._refuse(name, cause, "give each item its own name, or retry inside the step")
 
     def join(self) -> Operation[None]:
         """Lets the steps in flight finish and be stored, unless the attempt is cancelled."""
@@ -151,6 +157,8 @@ class Steps:
                 return Blame({})
             if self.gate.is_suspended:
                 yield from self._save_for_next_run()
+            elif self._refusal and self.gate.verdict is self._refusal:
+                return (yield from self.failures.after_error(self._refusal, has_run_steps=self._has_run_steps))
             elif error is None:
                 yield from self.failures.after_return()
             elif not self.gate.verdict:
@@ -166,6 +174,12 @@ class Steps:
         self.suspension.free()
         self._lanes.clear()
         return [self.gate.verdict, *self.gate.snoozes, *self.failures.free()]
+
+    def _refuse(self, name: str, cause: BaseException | None, remedy: str) -> NoReturn:
+        error = MillpondError("invalid_state", f"{_repeat_problem(name, cause)}; {remedy}")
+        error.__cause__ = cause
+        self._refusal = self._refusal or error
+        self.gate.halt(error)
 
     def _save_for_next_run(self) -> Operation[None]:
         unsaved = self.writer.unsaved
@@ -192,3 +206,8 @@ class Steps:
             self.gate.fail(
                 f"{name!r} is inside the step {outer.name!r}, which cannot contain a step, sleep, wait or call"
             )
+
+
+def _repeat_problem(name: str, cause: BaseException | None) -> str:
+    reason = f"{type(cause).__name__}: {cause}".removesuffix(": ")
+    return f"step {name!r} was called again after it raised ({reason})"

@@ -122,6 +122,8 @@ class _Step:
     def _try(self) -> Operation[None]:
         call = self._call
         yield from self._lane.start(call)
+        if failed := self._steps.repeats.failure_repeated_by(call):
+            self._steps.refuse_new_key(failed)
         if self._context._is_stopping:
             yield from self._steps.suspension.hold_while_stopping(self._lane, call, self._may_release)
         with self._lane.working(call):
@@ -134,7 +136,7 @@ class _Step:
                     f"gather {self._name}",
                 )
             if self._earlier_error is not None and self._steps.writer.is_older_server:
-                self._steps.refuse_repeat(self._name, self._earlier_error)
+                self._steps.refuse_unstored_repeat(self._name, self._earlier_error)
             self._steps.note_effect()
             self._error = None
             try:
@@ -202,6 +204,8 @@ class _Step:
         return self._gate.guard(self._steps.writer.write([Write(self._call, fields, feature, has_replay)]))
 
     def _failure(self, error: BaseException, **replay: object) -> Wire:
+        if self._steps.repeats.has_read_key(self._call):
+            replay["read_key"] = True
         return {
             "error": stored_error(error),
             "tries": self._try_number,

@@ -219,7 +219,8 @@ class Execution:
     def _fail(self, error: BaseException) -> None:
         self.error = error
         attributes = public_attributes(error) if self.rules.is_bare else {}
-        fields: Wire = {"output": stored_error(error) | attributes} | self._blame.fields
+        caught = {"caught_failures": self._blame.caught} if self._blame.caught else {}
+        fields: Wire = {"output": stored_error(error) | attributes | caught} | self._blame.fields
         is_retried = self.rules.retries(error) and not self._blame.is_final
         if is_retried and isinstance(outcome := chosen_outcome(error), RetryAfterError):
             fields["delay"] = duration(outcome.delay)

@@ -8,6 +8,9 @@ import { numbersOf, type Call } from './call.js'
 import type { StepRunner } from './runner.js'
 import type { StepKey, Write } from './types.js'
 
+const CAUGHT_STEPS_MAX = 100
+const CAUGHT_REMEDY =
+  'a retry replays the failures of these steps; to run them again, throw their errors in an AggregateError or as a cause'
 const FUTILE_SNOOZES_MAX = 100
 /** Counts them across workers. It is stored as a superseded failure, the only kind of step that can be rewritten. */
 const SNOOZE_COUNTER: StepKey = { kind: 'run', name: 'snooze after a caught failure', occurrence: 1 }
@@ -101,9 +104,17 @@ export async function endThrown(
     name: passed[0]?.name,
     numbers: numbersOf(new Set([...repeated, ...final])),
     wait: repeated.find(({ kind }) => kind === 'wait')?.stored?.number,
+    caught: passed.length === 0 ? caughtFailures(runner) : undefined,
     isFinal: isOnlyCalls || (final.length > 0 && repeated.length === 0),
     isFree: !isTerminal && !isSnooze && repeated.length > 0 && (await areStale(runner, repeated, reason))
   }
+}
+
+/** Explains why a summary of failed steps ends every retry too. A refund followed by a new error makes the same calls. */
+function caughtFailures({ failed }: StepRunner): StepFailure['caught'] {
+  const caught = failed.filter(({ kind, stored }) => kind === 'run' && stored && !stored.superseded && !stored.final)
+  const steps = [...new Set(caught.map(({ name }) => name))].slice(0, CAUGHT_STEPS_MAX)
+  return steps.length > 0 ? { steps, remedy: CAUGHT_REMEDY } : undefined
 }
 
 /** `Promise.all` passes on only the first snooze of its steps. One that a later step has reacted to was handled. */
@@ -158,7 +169,7 @@ async function storeForRetry({ unsaved }: StepRunner, call: Call, write: Write):
   await unsaved.store(call, {
     ...write,
     order: undefined,
-    replay: { after: write.replay?.after },
+    replay: { after: write.replay?.after, readKey: write.replay?.readKey },
     retry: true,
     retryDelayMs: 0
   })

@@ -221,7 +221,13 @@ export class HandlerSteps {
     const last = runner.sequence.current
     const open = await runner.drain(outcome.status === 'fulfilled', passed)
     const { state, journal } = runner
-    if (state.name === 'halted' && !(state.yieldsToStepError && passed.length > 0)) throw state.reason
+    if (state.name === 'halted' && !state.yieldsToStepError) throw state.reason
+    if (state.name === 'halted' && passed.length === 0) {
+      // The handler has swallowed the refusal of a repeat, whose cause is the error of the step to retry.
+      const failure = await endThrown(runner, state.reason, passedOn(runner, state.reason))
+      journal.blame?.(state.reason, failure)
+      throw state.reason
+    }
     if (state.name === 'suspended' && passed.length === 0) return undefined
     if (outcome.status === 'fulfilled') {
       this.#parts?.waits.warnOfUnawaited()

@@ -13,7 +13,7 @@ import { holdOf, SnoozeError } from '../delays.js'
 import type { Lease } from '../lease.js'
 import { rejection } from '../native-kind.js'
 import type { Session } from '../session.js'
-import type { Settlement } from '../settlement.js'
+import type { Settlement, StepFailure } from '../settlement.js'
 import { refusal } from './checks.js'
 import type { ChildStore, Journal, StepKey, StoredJournal, StoredStep, Write } from './types.js'
 
@@ -108,6 +108,10 @@ export class LeaseJournal implements Journal {
 
   decide(reason: unknown, release?: Partial<Settlement>): void {
     this.#attempt.decide(release ? { verb: 'release', ...release } : rejection(reason), reason)
+  }
+
+  blame(reason: unknown, stepFailure: StepFailure): void {
+    this.#attempt.decide({ ...rejection(reason), stepFailure }, reason)
   }
 
   keepHold(error: unknown): void {

@@ -15,6 +15,11 @@ import type { Outcome, StepRunner } from './runner.js'
 import { hasOutlivedGroup } from './suspension.js'
 import type { StoredStep, Write } from './types.js'
 
+/** The advice for a step that may not follow its own failure. */
+const OLDER_SERVER = 'upgrade the server, give each item its own name, or retry inside the step'
+const NEW_KEY = 'give each item its own name, or use the option retries'
+const OTHER_STEPS = `a retry cannot run it again, since other steps have started; ${NEW_KEY}`
+
 /** One call of a step's function. */
 export interface StepTry {
   readonly name: string
@@ -49,6 +54,7 @@ export function isInStep(): boolean {
 interface Predecessor {
   call: Call
   keyOccurrence: number
+  hasReadKey: boolean
   position: number
 }
 
@@ -58,7 +64,11 @@ interface Step {
   options: StepOptions
   /** The occurrence in its idempotency key. */
   keyOccurrence: number
+  /** Whether this or an earlier try has read that key, so that a service may have acted on it. */
+  hasReadKey: boolean
   predecessor: Predecessor | undefined
+  /** Whether a sleep or wait has followed its predecessor. */
+  hasWaited: boolean
 }
 
 export class RunSteps {
@@ -84,14 +94,17 @@ export class RunSteps {
     call.onLost = () => runner.sequence.schedule()
     const predecessor = this.#predecessors.get(call.name)
     this.#predecessors.delete(call.name)
+    const hasWaited = predecessor !== undefined && runner.waitedFrom >= predecessor.position
     // A loop that waits and calls a failed step again is taken for a retry.
-    const isRetry = predecessor && runner.waitedFrom >= predecessor.position && !isPaced(call, predecessor)
+    const isRetry = hasWaited && !isPaced(call, predecessor)
     const step = {
       call,
       run,
       options,
       predecessor,
-      keyOccurrence: isRetry ? predecessor.keyOccurrence : call.occurrence
+      hasWaited,
+      keyOccurrence: isRetry ? predecessor.keyOccurrence : call.occurrence,
+      hasReadKey: call.stored?.replay?.readKey === true || (isRetry && predecessor.hasReadKey)
     }
     const order = runner.history.orderOf(call.stored)
     if (order !== undefined) {
@@ -113,14 +126,29 @@ export class RunSteps {
       if (call.stored?.state === 'pending') await runner.park(call)
       if (call.hasLost) await runner.untilAwaited(call)
       if (runner.dropIfLate(call, isRetry)) return
+      this.#refuseNewKey(step)
       if (runner.mustStop) return runner.decline(call)
       const saving = runner.unsaved.save()
       if (saving) await saving
       if (runner.dropIfLate(call, isRetry)) return
-      if (predecessor && !predecessor.call.stored) runner.halt(repeatedAfterError(predecessor.call), true)
+      // Without a stored failure, a retry needs the failed call's occurrence and a loop's next item needs its own.
+      if (predecessor && !predecessor.call.stored) runner.halt(repeatedAfterError(predecessor.call, OLDER_SERVER), true)
       runner.throwIfHalted()
       if (isRetry) void this.#warnIfCompensated(call)
     } while ((await this.#try(step)) === 'retrying')
+  }
+
+  /**
+   * Throws if a step follows its own failure at once. A retry with a new key could repeat the effect, and a service would
+   * skip another item with the old one. The job's retry runs the failed call again, which is right for both.
+   */
+  #refuseNewKey({ call, options, predecessor, hasWaited }: Step): void {
+    if (!predecessor?.hasReadKey || hasWaited || call.stored || options.retries !== undefined) return
+    const failed = predecessor.call
+    if (!failed.stored || failed.stored.superseded) throw this.#runner.halt(repeatedAfterError(failed, NEW_KEY), true)
+    // Running the failed call again could add its effect to that of a fallback.
+    const { message, cause } = repeatedAfterError(failed, OTHER_STEPS)
+    throw this.#runner.halt(new TerminalError(message, { cause }))
   }
 
   async #warnIfCompensated(call: Call): Promise<void> {
@@ -152,10 +180,12 @@ export class RunSteps {
     return 'ended'
   }
 
-  async #invoke({ call, run, keyOccurrence, predecessor }: Step): Promise<unknown> {
+  async #invoke(step: Step): Promise<unknown> {
+    const { call, run, keyOccurrence, predecessor } = step
     const { journal } = this.#runner
     const context = {
       get idempotencyKey() {
+        step.hasReadKey = true
         if (predecessor) journal.warn(ambiguousKey(call, keyOccurrence))
         return createHash('sha256').update(`${journal.scope}/${keyOccurrence}/${call.name}`).digest('hex').slice(0, 32)
       }
@@ -186,7 +216,8 @@ export class RunSteps {
     const replay = {
       after: call.after?.stored?.number,
       thrown: errorSnapshot(error),
-      retryCount: journal.job.retryCount
+      retryCount: journal.job.retryCount,
+      readKey: step.hasReadKey || undefined
     }
     const write = call.write({ durationMs, error: shownError(error), tries, replay })
     if (options.retries === undefined) {
@@ -223,10 +254,10 @@ export class RunSteps {
     if (!call.stored) throw needsNewerServer(call.name, 'retries')
   }
 
-  #deliver({ call, options, keyOccurrence }: Step, outcome: Outcome, write?: Write): void {
+  #deliver({ call, options, keyOccurrence, hasReadKey }: Step, outcome: Outcome, write?: Write): void {
     this.#runner.deliver(call, outcome, write, () => {
       if ('value' in outcome || options.retries !== undefined) return
-      this.#predecessors.set(call.name, { call, keyOccurrence, position: this.#runner.sequence.position })
+      this.#predecessors.set(call.name, { call, keyOccurrence, hasReadKey, position: this.#runner.sequence.position })
     })
   }
 
@@ -263,9 +294,7 @@ function ambiguousKey({ label, occurrence }: Call, keyOccurrence: number): strin
   return `${label} was called again after it failed, with ${key}; give each item its own name, or use the option retries`
 }
 
-/** Without a stored failure, a retry needs the failed call's occurrence and a loop's next item needs its own. */
-function repeatedAfterError({ label, failure }: Call): MillpondError {
+function repeatedAfterError({ label, failure }: Call, remedy: string): MillpondError {
   const problem = `${label} was called again after it threw (${messageOf(failure?.error)})`
-  const remedy = 'upgrade the server, give each item its own name, or retry inside the step'
   return new MillpondError('invalid_state', `${problem}; ${remedy}`, { cause: failure?.error })
 }

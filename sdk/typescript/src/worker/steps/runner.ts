@@ -3,7 +3,7 @@
 import { AsyncResource } from 'node:async_hooks'
 
 import { clearTimeout, setImmediate, setTimeout } from '../../base/clock.js'
-import { MillpondError } from '../../base/errors.js'
+import { hasCode, MillpondError } from '../../base/errors.js'
 import { Call, numbersOf, type Failure } from './call.js'
 import { History } from './history.js'
 import { Parked } from './parked.js'
@@ -19,8 +19,6 @@ const REPLAY_GRACE_MS = 2000
 const BRANCH_LINGER_MS = 50
 /** The share of an attempt's remaining time for which it can linger. */
 const LINGER_SHARE_MAX = 0.9
-/** The share of a stop's timeout in which a handler can finish before it is unwound, which rolls back its transactions. */
-const STOP_GRACE_SHARE = 0.1
 
 /** Once the runner is suspended or halted, no further step starts, and that settles the job whatever the handler does. */
 export type RunnerState =
@@ -109,9 +107,9 @@ export class StepRunner {
     )
   }
 
-  /** Whether the next step is left to another worker. */
+  /** Whether the next step is left to another worker. A handler that this would unwind, through `catch`, goes on. */
   get mustStop(): boolean {
-    return (this.journal.stopProgress ?? -1) >= (this.#style === 'pending' ? 0 : STOP_GRACE_SHARE)
+    return (this.journal.stopProgress ?? -1) >= (this.#style === 'pending' ? 0 : 1)
   }
 
   /** Notes that the handler uses a feature with which a suspension leaves its promises pending. */
@@ -222,6 +220,7 @@ export class StepRunner {
     if (this.#state.name !== 'running') return reason
     this.#state = { name: 'halted', reason, yieldsToStepError }
     this.journal.decide(reason)
+    if (hasCode(reason, 'worker_stopped')) ignoreUnhandledSuspensions(reason)
     this.#endIdle()
     this.sequence.skipMissing()
     return reason

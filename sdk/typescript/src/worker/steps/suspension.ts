@@ -64,17 +64,20 @@ export class Suspension {
 
 /** A library such as signal-exit can put an earlier `process.emit` back. */
 let ignoringEmit: unknown
+const stopReasons = new WeakSet<Error>()
 
 /**
  * A stop also unwinds a branch that the handler has yet to await, whose promise the worker cannot reach. Its rejection
  * would end the process. A listener would not do: it disables Node's default for other errors, and the application's own
- * listener could still exit.
+ * listener could still exit. `stopReason` is what steps throw instead of a `SuspendedError` after a stop's timeout.
  */
-export function ignoreUnhandledSuspensions(): void {
+export function ignoreUnhandledSuspensions(stopReason?: Error): void {
+  if (stopReason) stopReasons.add(stopReason)
   if (process.emit === ignoringEmit) return
   const emit = process.emit.bind(process) as (...args: unknown[]) => boolean
   const isIgnored = ([event, reason]: unknown[]) =>
-    event === 'unhandledRejection' && errorsIn(reason).some((error) => error instanceof SuspendedError)
+    event === 'unhandledRejection' &&
+    errorsIn(reason).some((error) => error instanceof SuspendedError || stopReasons.has(error as Error))
   ignoringEmit = (...args: unknown[]) => isIgnored(args) || emit(...args)
   Reflect.set(process, 'emit', ignoringEmit)
 }

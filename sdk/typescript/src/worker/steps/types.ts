@@ -4,7 +4,7 @@ import type { ENDINGS } from '../../wire/failure.js'
 import type { StandardSchema } from '../../wire/schema.js'
 import type { JobStep } from '../../wire/step-types.js'
 import type { JobAddress } from '../../wire/types.js'
-import type { Settlement } from '../settlement.js'
+import type { Settlement, StepFailure } from '../settlement.js'
 
 export type StepKey = Pick<JobStep, 'kind' | 'name' | 'occurrence'>
 export type ErrorClass = abstract new (...args: never[]) => Error
@@ -32,6 +32,8 @@ export interface Replay {
   /** A snapshot of what the step threw, and the job's `retryCount` at that time. */
   thrown?: unknown
   retryCount?: number
+  /** Set if a failed step has read its idempotency key. Version 0.5 never sets it. */
+  readKey?: true | undefined
   /** A snapshot of a schema's output. */
   parsed?: unknown
   mismatch?: { message: string; field: string | undefined }
@@ -119,6 +121,8 @@ export interface Journal {
   trace<T>(key: StepKey, run: () => Promise<T>): Promise<T>
   /** Decides the attempt: it ends with `release`, or else as if the handler had thrown `reason`. */
   decide(reason: unknown, release?: Pick<Settlement, 'waitFor' | 'resumeAfterMs' | 'stepFailure'>): void
+  /** Decides that the attempt fails with `reason`, which these steps have caused. */
+  blame?(reason: unknown, stepFailure: StepFailure): void
   /** Keeps the hold of `error`, if it is a snooze with one, however the attempt ends. */
   keepHold?(error: unknown): void
   /** Lets the handler's error settle the job after all. */

@@ -1,0 +1,165 @@
+"""A step that follows its own failure without a wait, and a task that raises a summary of its failed steps."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+from simulation import Simulation
+from support import failure
+
+from millpond import current_job, current_step
+
+AT_ONCE = {"retry_delay": 0, "retry_backoff": False}
+
+
+class Provider:
+    """Takes each key once. The responses to the requests at the positions in `lost` never arrive."""
+
+    def __init__(self, *lost):
+        self.lost = lost
+        self.requests = 0
+        self.charges = {}
+
+    def charge(self, item):
+        self.charges.setdefault(current_step().idempotency_key, item)
+        self.requests += 1
+        if self.requests in self.lost:
+            raise ConnectionError("the response was lost")
+        return item
+
+    @property
+    def charged(self):
+        return "".join(self.charges.values())
+
+
+def try_thrice(function, *args):
+    for _ in range(2):
+        with suppress(ConnectionError):
+            return current_job().step("charge", function, *args)
+    return current_job().step("charge", function, *args)
+
+
+def test_an_immediate_repeat_fails_the_attempt_and_the_retry_keeps_the_key(local, drain):
+    provider = Provider(1, 2)
+    handle = local.task(**AT_ONCE)(lambda: try_thrice(provider.charge, "a")).enqueue()
+    drain()
+    attempts = handle.get().attempts
+    assert (handle.result(0), provider.charged, [each.step for each in attempts]) == ("a", "a", ["charge"] * 2)
+    assert "'charge' was called again after it raised (ConnectionError: the response was lost)" in attempts[0].error
+
+
+def test_a_loop_that_swallows_errors_gives_no_item_the_key_of_another_and_its_retries_renew(local, drain):
+    provider = Provider(1, 3, 5)
+
+    @local.task(retry_limit=1, **AT_ONCE)
+    def pay_all():
+        for item in "abcd":
+            with suppress(Exception):
+                current_job().step("charge", lambda item=item: provider.charge(item))
+
+    handle = pay_all.enqueue()
+    drain()
+    assert (handle.get().state, handle.get().retry_count, provider.charged) == ("completed", 3, "abcd")
+
+
+def test_a_repeat_after_an_asyncio_timeout_keeps_the_key():
+    provider = Provider()
+
+    async def charge():
+        provider.charge("a")
+        await asyncio.sleep(9 if provider.requests == 1 else 0)
+
+    async def task():
+        while True:
+            with suppress(TimeoutError):
+                return await asyncio.wait_for(current_job().astep("charge", charge), 1)
+
+    Simulation(task).result()
+    assert (provider.requests, provider.charged) == (2, "a")
+
+
+def test_a_key_that_an_earlier_attempt_has_read_counts_although_the_next_try_fails_before_it_reads_it():
+    provider = Provider(1)
+    is_connected = [True, False, True]
+
+    def charge():
+        if not is_connected.pop():
+            raise ConnectionError
+        return provider.charge("a")
+
+    assert (Simulation(lambda: try_thrice(charge)).result(), provider.charged) == ("a", "a")
+
+
+def test_a_repeat_after_other_steps_fails_the_job_for_good_since_they_can_be_a_fallback():
+    provider = Provider(1)
+    retries = None
+
+    def task():
+        for item in "ab":
+            try:
+                current_job().using(retries=retries).step("card", lambda item=item: provider.charge(item))
+            except ConnectionError:
+                current_job().step("invoice", int)
+
+    world = Simulation(task)
+    assert [world.run(), world.run(), provider.requests] == ["terminal", "terminal", 1]
+    assert "other steps have started" in str(world.execution.error)
+    retries = 0
+    assert (world.run(), provider.requests, provider.charged) == ("complete", 2, "ab")
+
+
+def test_a_repeat_goes_on_with_other_arguments_or_if_the_key_was_not_read():
+    provider = Provider(1)
+    errors = [ConnectionError()]
+
+    def mail():
+        if current_step().name and errors:
+            raise errors.pop()
+
+    def task():
+        for item in "ab":
+            with suppress(ConnectionError):
+                current_job().step("pay", provider.charge, item)
+        try_thrice(mail)
+
+    assert (Simulation(task).run(), provider.charged) == ("complete", "ab")
+
+
+RUNS_AGAIN = {"retry": True, "retry_delay": "0s"}
+REPLAYED = {"order": 1, "replay": {"error": ["error", "builtins:ConnectionError", "", ["dict"], ["tuple"], None]}}
+
+
+@pytest.mark.parametrize(("stored", "lost"), [([REPLAYED], 0), ([RUNS_AGAIN, RUNS_AGAIN], 1)])
+def test_the_failures_and_repeats_that_0_5_0_has_stored_go_on(stored, lost):
+    provider = Provider(lost)
+    world = Simulation(lambda: try_thrice(lambda: provider.charge("a")))
+    for occurrence, fields in enumerate(stored, 1):
+        world.write([{"kind": "run", "name": "charge", "occurrence": occurrence, "error": {}, "tries": 1} | fields])
+    assert world.run() == "complete"
+    assert [step["state"] for step in world.journal.steps.values()] == ["failed", "completed"]
+
+
+def test_a_summary_keeps_its_name_and_message_and_its_stored_error_names_the_caught_steps(local, drain):
+    provider = Provider(1, 3, 4)
+    passes_on = False
+
+    @local.task(**AT_ONCE)
+    def mail_all():
+        errors = []
+        for to in "abcd":
+            try:
+                current_job().step(f"mail-{to}", provider.charge, to)
+            except ConnectionError as error:
+                errors.append(error)
+        if errors:
+            raise ExceptionGroup("mail", errors) if passes_on else RuntimeError(f"{len(errors)} failed")
+
+    handle = mail_all.enqueue()
+    drain()
+    error = failure(handle)
+    assert (error["name"], error["message"]) == ("RuntimeError", "2 failed")
+    assert error["caught_failures"]["steps"] == ["mail-a", "mail-c"]
+    assert "ExceptionGroup" in error["caught_failures"]["remedy"]
+    passes_on = True
+    assert handle.retry() and drain()
+    assert (handle.get().state, provider.requests, provider.charged) == ("completed", 7, "abcd")
