@@ -114,8 +114,8 @@ class FieldCodec(Codec):
         kind = type(value)
         if kind is dict:
             items = itertools.islice(value.items(), _ITEMS_MAX)
-            return super().dump({name: _REDACTED if _is_secret(name, item) else item for name, item in items})
-        if kind in (list, tuple) and len(value) == 2 and _is_secret(*value):
+            return super().dump({name: _REDACTED if is_secret(name, item) else item for name, item in items})
+        if kind in (list, tuple) and len(value) == 2 and is_secret(*value):
             return super().dump(kind([value[0], _REDACTED]))
         return super().dump(
             kind(itertools.islice(value, _ITEMS_MAX)) if kind in (list, tuple, set, frozenset) else value
@@ -137,7 +137,7 @@ def redacted_tokens(error: BaseException) -> list[str]:
     ]
 
 
-def _is_secret(name: object, value: object) -> bool:
+def is_secret(name: object, value: object) -> bool:
     text = name.decode("latin-1") if isinstance(name, bytes) else name
     return isinstance(text, str) and value is not None and not isinstance(value, bool) and _REDACTOR.is_secret(text)
 

@@ -41,8 +41,8 @@ class StepMethods(ABC):
     def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Calls the function and stores its result, or returns the result that an earlier run of the job has stored.
 
-        A result that the task uses must be JSON or a job's handle, unless it has a type: see `using`. An exception that
-        the task handles is stored too, and raised again in later runs.
+        A result that the task uses must be JSON, a job's handle, or a small enum, dataclass or model, unless it has a
+        type: see `using`. An exception that the task handles is stored too, and raised again in later runs.
 
         `astep` calls its function on the event loop, so pass a blocking one as `lambda: asyncio.to_thread(function)`.
         The worker warns if the arguments of a repeated name differ from the stored step's.

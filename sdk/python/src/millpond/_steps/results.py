@@ -2,48 +2,24 @@
 
 import inspect
 import json
-from typing import Any, NoReturn
+from contextlib import suppress
+from enum import Enum, ReprEnum
+from typing import Any
 
 from .._batch import JobBatch
 from .._errors import MillpondError
 from .._handle import JobHandle
 from .._records import Wire
+from .._warnings import warn_once
 from .._wire.json import encode
+from .._wire.snapshot import Unsupported
 from .._wire.typed import Types
 from .call import replay_of
 from .gate import Gate
+from .objects import dump_object, load_object, restore_object
 
 _RESULT_BYTES_MAX = 1 << 20
 _HANDLE_DEPTH_MAX = 4
-
-
-class LostResult:
-    """Stands in for a result that is not JSON. A task may ignore it, and any use fails the job."""
-
-    def __init__(self, gate: Gate, name: str, reason: str) -> None:
-        self._gate = gate
-        self._name = name
-        self._reason = reason
-
-    def __repr__(self) -> str:
-        return f"<the result of step {self._name!r}, which is not JSON>"
-
-    def __getattr__(self, name: str) -> NoReturn:
-        # Debuggers and error reporters probe for such names.
-        if name.startswith("_"):
-            raise AttributeError(name)
-        self._use()
-
-    def _use(self, *_: object, **__: object) -> NoReturn:
-        self._gate.fail(f"{self._reason}; return JSON, or state its type with job.using(result_type=…)")
-
-
-for _method in (
-    *("bool", "str", "bytes", "format", "int", "float", "index", "hash", "fspath", "call", "enter", "exit", "neg"),
-    *("len", "iter", "contains", "getitem", "setitem", "eq", "ne", "lt", "le", "gt", "ge"),
-    *(side + name for side in ("", "r") for name in ("add", "sub", "mul", "truediv", "or", "and")),
-):
-    setattr(LostResult, f"__{_method}__", LostResult._use)
 
 
 def _is_small_scalar(value: object) -> bool:
@@ -75,20 +51,23 @@ class Results:
             if self._types.has_result_type or is_unfinished or not isinstance(error, MillpondError):
                 self._gate.fail(reason)
         else:
-            return self._fields(value), None
+            return self._fields(value) | self._member_fields(result), None
         handles: list[Wire] = []
         try:
             fields = self._fields(self._types.dump_result(self._without_handles(result, [], handles)))
         except MillpondError as error:
-            # The value is left out, because it can contain credentials.
+            # The message leaves the value out, because it can contain credentials.
             lost = f"{subject} {error.field} must be {error.message.rpartition(', expected ')[2]}"
-            return {"replay": {"lost": lost}}, f"{reason}; ignoring that"
+            return {"replay": {"lost": lost} | dump_object(result)}, f"{reason}; ignoring that"
         return fields | {"replay": {"handles": handles}}, f"{subject} storing its job handle"
 
     def load(self, entry: Wire) -> Any:
         replay = replay_of(entry)
         if "lost" in replay:
-            return LostResult(self._gate, self._name, replay["lost"])
+            return load_object(self._gate, self._name, replay)
+        if "snapshot" in replay and not self._types.has_result_type:
+            with suppress(Unsupported):
+                return restore_object(replay)
         if "handles" not in replay and not self._types.has_result_type:
             return entry.get("result")
         root = [entry.get("result")]
@@ -99,6 +78,18 @@ class Results:
                 parent = parent[key]
             parent[path[-1]] = self._handle(parent[path[-1]], handle.get("task"))
         return self._gate.checked(f"step {self._name!r}: its stored", lambda: self._types.load_result(root[0]))
+
+    def _member_fields(self, result: object) -> Wire:
+        """Keeps the member of an enum that is also JSON, unless tasks that format its value would get other text."""
+        if self._types.has_result_type or not isinstance(result, Enum):
+            return {}
+        if isinstance(result, ReprEnum):
+            return {"replay": dump_object(result)}
+        warn_once(
+            f"a step's {type(result).__name__} arrives as its value, so `is` and `isinstance` do not match it; use a "
+            "StrEnum or an IntEnum, or job.using(result_type=…)"
+        )
+        return {}
 
     def _fields(self, value: object) -> Wire:
         text = encode(value)

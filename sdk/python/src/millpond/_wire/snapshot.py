@@ -38,9 +38,9 @@ class Unsupported(Exception):
     """The value has no snapshot, or the snapshot no longer fits its class."""
 
 
-def snapshot(value: object) -> object:
+def snapshot(value: object, codec: "type[Codec] | None" = None) -> object:
     try:
-        dumped = Codec().dump(value)
+        dumped = (codec or Codec)().dump(value)
         text = encode(dumped)
         # Only a long text can be nested too deeply, or have a number that is too large.
         if len(text) > _SHORT_BYTES:
@@ -52,9 +52,9 @@ def snapshot(value: object) -> object:
     return dumped
 
 
-def restore(dumped: object) -> Any:
+def restore(dumped: object, codec: "type[Codec] | None" = None) -> Any:
     try:
-        return Codec().load(dumped)
+        return (codec or Codec)().load(dumped)
     except (ValueError, TypeError, LookupError, AttributeError):
         raise Unsupported from None
 

@@ -1,0 +1,110 @@
+"""Keeps a step's result that is not JSON and has no stated type, so that the task takes the branch that it selects.
+
+A task may ignore such a result, so one that cannot be restored becomes a placeholder, which fails the job if it is used.
+"""
+
+from contextlib import suppress
+from enum import Enum
+from typing import Any, NoReturn
+
+from .._records import Wire
+from .._wire.json import encode
+from .._wire.snapshot import Codec, Unsupported, class_name, find_classes, restore, snapshot
+from .error_fields import is_secret
+from .gate import Gate
+
+# A job's 1,000 steps then fit its journal, even if the task ignores them all.
+_SNAPSHOT_BYTES_MAX = 15_000
+_REMEDY = "return JSON, or state its type with job.using(result_type=…)"
+
+
+def dump_object(result: object) -> Wire:
+    """Returns the fields of `replay` that describe a result."""
+    kind = type(result)
+    fields: Wire = {"classes": [class_name(each) for each in kind.__mro__[:-1]]}
+    if issubclass(kind, Enum):
+        fields["is_enum"] = True
+    # The order of a set differs between processes, and so would that of the steps of a loop over it.
+    if not issubclass(kind, set | frozenset):
+        # An object's own attributes can raise anything.
+        with suppress(Exception):
+            taken = snapshot(result, _ResultCodec)
+            if len(encode(taken)) <= _SNAPSHOT_BYTES_MAX:
+                fields["snapshot"] = taken
+    return fields
+
+
+def restore_object(replay: Wire) -> Any:
+    """Raises `Unsupported` if there is no snapshot, or if its classes have changed or are not loaded."""
+    with suppress(Exception):
+        return restore(replay["snapshot"], _ResultCodec)
+    raise Unsupported
+
+
+def load_object(gate: Gate, name: str, replay: Wire) -> Any:
+    with suppress(Unsupported):
+        return restore_object(replay)
+    if replay.get("is_enum"):
+        # No placeholder could notice a comparison with `is`.
+        gate.fail(f"step {name!r} ran, but its member of the enum {replay['classes'][0]} cannot be restored; {_REMEDY}")
+    return LostResult(gate, name, replay["lost"], replay.get("classes", []))
+
+
+class _ResultCodec(Codec):
+    """Refuses credentials, because everyone who can read a job sees its steps."""
+
+    def dump(self, value: Any) -> object:
+        kind = type(value)
+        if kind is dict and any(is_secret(*item) for item in value.items()):
+            raise Unsupported
+        # A member's value can be any object. A combination of flags has only its value.
+        if issubclass(kind, Enum) and value.name in kind.__members__:
+            return ["member", class_name(kind), value.name]
+        return super().dump(value)
+
+    def load_object(self, tag: str, name: str, state: list[Any]) -> Any:
+        if tag != "member":
+            return super().load_object(tag, name, state)
+        [kind] = find_classes(name, Enum)
+        return kind[state[0]]
+
+
+class LostResult:
+    """Stands in for a result that cannot be restored. A task may ignore it, and any use fails the job."""
+
+    def __init__(self, gate: Gate, name: str, reason: str, classes: list[str]) -> None:
+        self._gate = gate
+        self._name = name
+        self._reason = reason
+        self._classes = classes
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        """Lets `isinstance` and `match` see the result's class, or its nearest base class that is loaded."""
+        for name in self._classes:
+            found: list[type] = find_classes(name, object)
+            if len(found) > 1:
+                self._use()
+            if found:
+                return found[0]
+        return LostResult
+
+    def __repr__(self) -> str:
+        return f"<the result of step {self._name!r}, which is not JSON>"
+
+    def __getattr__(self, name: str) -> NoReturn:
+        # Debuggers and error reporters probe for such names.
+        if name.startswith("_"):
+            raise AttributeError(name)
+        self._use()
+
+    def _use(self, *_: object, **__: object) -> NoReturn:
+        self._gate.fail(f"{self._reason}; {_REMEDY}")
+
+
+for _method in (
+    *("bool", "str", "bytes", "format", "int", "float", "index", "hash", "fspath", "call", "enter", "exit", "neg"),
+    *("len", "iter", "contains", "getitem", "setitem", "eq", "ne", "lt", "le", "gt", "ge"),
+    *(side + name for side in ("", "r") for name in ("add", "sub", "mul", "truediv", "or", "and")),
+):
+    setattr(LostResult, f"__{_method}__", LostResult._use)

@@ -1,0 +1,115 @@
+"""A task takes the branch that a step's result selects, also if that is not JSON, or else it fails."""
+
+import enum
+import json
+import threading
+from dataclasses import dataclass
+from datetime import date
+from http import HTTPStatus
+
+import pytest
+from pydantic import BaseModel
+from simulation import Simulation
+
+from millpond import current_job
+
+SECRET = "hunter" + "2"
+
+
+class Screening(enum.Enum):
+    ALLOW = "allow"
+    BLOCK = object()
+
+
+class Risk(enum.Flag):
+    STOLEN = 1
+    ABROAD = 2
+
+
+class Colour(str, enum.Enum):
+    RED = "red"
+
+
+@dataclass(frozen=True)
+class Blocked:
+    reason: object
+
+
+@dataclass
+class Session:
+    access_token: str
+
+
+class Review(BaseModel):
+    due: date
+
+
+def around_a_sleep(result, read):
+    """Returns a job that passes its step's result to `read` in each of its two runs, and what that has returned."""
+    seen = []
+
+    def task():
+        seen.append(read(current_job().step("screen", lambda: result)))
+        current_job().sleep_for("nap", 1)
+
+    return Simulation(task), seen
+
+
+@pytest.mark.parametrize("member", [Screening.BLOCK, Risk.STOLEN | Risk.ABROAD, HTTPStatus.GONE])
+def test_an_enum_is_restored_in_every_run(member):
+    world, seen = around_a_sleep(member, lambda it: it is member)
+    world.result()
+    assert seen == [True, True]
+
+
+@pytest.mark.parametrize("result", [Blocked(Screening.BLOCK), Review(due=date.min), {"all": (Blocked(1), date.max)}])
+def test_a_dataclass_or_model_is_restored_on_a_server(local, drain, result):
+    seen = []
+
+    @local.task
+    def fulfil():
+        seen.append(current_job().step("screen", lambda: result))
+        current_job().receive_signal("go")
+
+    handle = fulfil.enqueue()
+    assert drain() and handle.send_signal("go") and drain()
+    assert seen == [result, result]
+
+
+def test_an_enum_whose_text_differs_from_its_value_still_arrives_as_json_with_a_warning(caplog):
+    world, seen = around_a_sleep(Colour.RED, lambda it: f"{it}")
+    world.result()
+    assert seen == ["red", "red"] and "Colour arrives as its value" in caplog.text
+
+
+@pytest.mark.parametrize("result", [Blocked(threading.Event()), Blocked(SECRET * 9999), Session(SECRET), {SECRET}])
+def test_a_result_that_is_not_stored_has_its_class_and_fails_the_job_if_it_is_used(result):
+    def branch(value):
+        match value:
+            case Exception():
+                return Exception
+            case Blocked() | Session() | set():
+                return value.__class__
+
+    world, seen = around_a_sleep(result, branch)
+    world.result()
+    assert seen == [type(result)] * 2 and SECRET not in json.dumps(world.requests)
+    world, _ = around_a_sleep(result, lambda it: it.reason)
+    assert world.run() == "terminal" and "result_type" in str(world.execution.error)
+
+
+@pytest.mark.parametrize(("result", "verb"), [(Screening.BLOCK, "terminal"), (Blocked(1), "complete")])
+def test_after_its_class_has_gone_an_enum_fails_the_job_and_an_object_can_be_ignored(monkeypatch, result, verb):
+    world, _ = around_a_sleep(result, lambda _: None)
+    assert world.run() == "suspend"
+    monkeypatch.delitem(globals(), type(result).__name__)
+    monkeypatch.setattr(type(result), "__module__", "moved")
+    world.skip()
+    assert world.run() == verb
+
+
+def test_a_placeholder_that_0_5_0_has_stored_can_still_be_ignored():
+    world, seen = around_a_sleep(None, lambda it: isinstance(it, Exception))
+    world.write([{"kind": "run", "name": "screen", "occurrence": 1, "order": 1, "replay": {"lost": "not JSON"}}])
+    world.result()
+    assert seen == [False, False]
