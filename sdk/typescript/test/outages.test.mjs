@@ -12,6 +12,7 @@ import { startServer, uniqueEnvironment } from './support/server.mjs'
 import { beforeTimers, eventually } from './support/wait.mjs'
 import { WORKERS } from './support/workers.mjs'
 
+const DISK_FULL = { status: 507, body: JSON.stringify({ code: 'storage_full', retryable: true, effect: 'none' }) }
 const isCompletion = ({ verbs, body }) => verbs.includes('complete') || body.includes('{"complete":')
 
 /** Returns a handler that counts its runs and returns once `finish()` is called. */
@@ -40,6 +41,23 @@ describe('behind a proxy', () => {
     return { proxy, worker, reports, direct, queue: direct.jobQueue('q') }
   }
 
+  test('tasks that start on a full disk wait for space, also to store their schedules', async (t) => {
+    const proxy = await startProxy(t, fixture.server.url)
+    const app = await Millpond.connect({ url: proxy.url, environment: uniqueEnvironment() })
+    const refused = new Set(['declare', 'schedule'])
+    await app.ensureEnvironment()
+    const greet = app.task('greet', { schedule: '0 0 1 1 *' }, () => 'hello')
+    const handle = await greet.enqueue()
+    proxy.refuse = ({ verbs }) => refused.delete(verbs[0]) && DISK_FULL
+    const reports = []
+    try {
+      await app.work({ handleSignals: false, onError: ({ code }) => reports.push(code) })
+      assert.deepEqual([await handle.result(), [...refused], reports], ['hello', [], ['storage_full']])
+    } finally {
+      await app.close()
+    }
+  })
+
   for (const [name, connect] of Object.entries(WORKERS)) {
     test(`${name} completes a job after an outage, and takes no stored completion for a lost lease`, async (t) => {
       const gated = gatedHandler()
@@ -55,6 +73,15 @@ describe('behind a proxy', () => {
       await untilState(queue, id, 'completed')
       await worker.stop(60_000)
       assert.deepEqual([gated.runs, dropped, reports], [1, 2, []])
+    })
+
+    test(`${name} starts on a full disk, and works once there is space`, async (t) => {
+      const { proxy, worker, queue } = await setUp(t, connect, () => {})
+      const id = await worker.send()
+      let refused = 0
+      proxy.refuse = ({ verbs }) => verbs.includes('fetch') && refused++ === 0 && DISK_FULL
+      await worker.start()
+      await untilState(queue, id, 'completed')
     })
 
     test(`${name} loses no attempt when the response to a fetch is dropped`, async (t) => {

@@ -12,7 +12,7 @@ import {
   namingRole,
   refuseUnknown
 } from '../base/errors.js'
-import { STOP_MARGIN_MS } from '../http/retry.js'
+import { pauseBeforeRetry, STOP_MARGIN_MS } from '../http/retry.js'
 import { BoundedRun } from '../worker/bounded-run.js'
 import { Vitals } from '../worker/vitals.js'
 import { stopTimeoutMs, Worker, type StopOptions, type WorkerOptions } from '../worker/worker.js'
@@ -122,12 +122,8 @@ export class TaskWorkers {
     try {
       this.#listening = this.#probe?.listen()
       await this.#listening
-      if (this.#run) {
-        const report = this.#options.onError ?? ((error) => process.emitWarning(`${messageOf(error)}; still trying`))
-        await this.#run.waitForServer(this.#stopping.signal, (error) => defer(() => report(error)))
-      }
-      await this.#setUp(this.tasks, schedules)
-      if (schedules) await this.#schedules.removeUndeclared()
+      if (this.#run) await this.#run.waitForServer(this.#stopping.signal, (error) => this.#reportWait(error))
+      await this.#setUpWhenSpaceAllows(schedules)
       if (!this.#isStopping) this.#workers = this.tasks.map((task) => this.#startWorker(task, schedules))
       await Promise.all(this.#workers)
       if (schedules) this.#schedules.watch()
@@ -138,6 +134,27 @@ export class TaskWorkers {
       await this.stop()
       throw namingRole(error)
     }
+  }
+
+  /** Waits while the server's disk is full, as a running worker does, and reports that once. */
+  async #setUpWhenSpaceAllows(schedules: boolean): Promise<void> {
+    for (let isFirst = true; !this.#isStopping; isFirst = false) {
+      try {
+        await this.#setUp(this.tasks, schedules)
+        if (schedules) await this.#schedules.removeUndeclared()
+        return
+      } catch (error) {
+        if (!hasCode(error, 'storage_full')) throw error
+        if (isFirst) this.#reportWait(error)
+        this.#run?.noteError(error)
+      }
+      await pauseBeforeRetry(this.#stopping.signal)
+    }
+  }
+
+  #reportWait(error: unknown): void {
+    const report = this.#options.onError ?? (() => process.emitWarning(`${messageOf(error)}; still trying`))
+    defer(() => report(error))
   }
 
   #problem(): string | undefined {

@@ -205,8 +205,7 @@ export class Worker {
     const prepared = run
       ? Promise.all([retained, run.waitForServer(this.#stopping.signal, this.#owner.report)])
       : retained
-    // The first fetch does not wait, so a missing queue or an invalid filter fails the start.
-    this.#started = prepared ? prepared.then(() => this.#fetch(false)) : this.#fetch(false)
+    this.#started = prepared ? prepared.then(() => this.#fetchFirst()) : this.#fetchFirst()
     const drained = this.#started.then(
       () => this.#run(),
       () => this.#watch.close()
@@ -274,6 +273,15 @@ export class Worker {
 
   #noteError(error: unknown): void {
     if (!this.#stop) this.#boundedRun?.noteError(error)
+  }
+
+  /** It does not wait, so a missing queue or an invalid filter fails the start. A full disk is left to the loop. */
+  async #fetchFirst(): Promise<void> {
+    try {
+      await this.#fetch(false)
+    } catch (error) {
+      if (!hasCode(error, 'storage_full')) throw error
+    }
   }
 
   async #loop(): Promise<void> {
