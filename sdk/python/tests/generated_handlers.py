@@ -54,6 +54,7 @@ class Reader:
         self.bytes = itertools.chain(data, itertools.repeat(0))
         self.is_async = self.pick(*[True] * 15, False)
         self.deploy_at_run = self.pick(None, None, None, None, 1, 2)
+        self.step_names = self.pick(*[(None, "shared")] * 3, (KEYED,))
 
     def pick(self, *choices):
         return choices[next(self.bytes) % len(choices)]
@@ -88,7 +89,7 @@ class Reader:
         # A deploy that changes a contestant changes the race, and one that moves a repeated name renumbers it.
         if self.deploy_at_run and not is_racing and (version := self.pick(None, None, 1, 2)):
             return Step(None, seconds, only_in_version=version)
-        name = None if self.deploy_at_run else self.pick(None, None, None, "shared", "shared", KEYED)
+        name = None if self.deploy_at_run else self.pick(*self.step_names)
         return Step(name, seconds, self.pick((), (), (), (1,), (1,), (1, 2), (2,)), self.pick(None, None, None, 0, 1))
 
 

@@ -62,6 +62,20 @@ def test_a_loop_that_swallows_errors_gives_no_item_the_key_of_another_and_its_re
     assert (handle.get().state, handle.get().retry_count, provider.charged) == ("completed", 3, "abcd")
 
 
+def test_parallel_items_that_share_a_name_each_keep_their_key():
+    provider = Provider(1, 2)
+
+    async def task():
+        pending = "ab"
+        for _ in range(3):
+            steps = [current_job().astep("charge", provider.charge, item) for item in pending]
+            results = await asyncio.gather(*steps, return_exceptions=True)
+            pending = [item for item in pending if item not in results]
+
+    Simulation(task).result()
+    assert (provider.requests, provider.charged) == (4, "ab")
+
+
 def test_a_repeat_after_an_asyncio_timeout_keeps_the_key():
     provider = Provider()
 

@@ -66,6 +66,17 @@ test('a key that an earlier attempt has read counts, although the next try fails
   assert.deepEqual([(await drained(handle)).output, provider.charged], ['a', 'a'])
 })
 
+test('a parallel failure that has not read its key does not hide one that has', async () => {
+  const provider = new Provider(1)
+  const other = failing(1)
+  const handle = await enqueue(async (job) => {
+    const charge = () => job.step('charge', provider.charge('a'))
+    const [first] = await Promise.allSettled([charge(), job.step('charge', () => setImmediate().then(other))])
+    return first.value ?? charge()
+  }, AT_ONCE)
+  assert.deepEqual([(await drained(handle)).output, provider.charged], ['a', 'a'])
+})
+
 test('a repeat after other steps fails the job for good, since they can be a fallback', async () => {
   const provider = new Provider(1)
   let options

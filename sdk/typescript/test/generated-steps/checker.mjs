@@ -7,6 +7,8 @@ import assert from 'node:assert/strict'
 export class Checker {
   /** The sites and outcomes on which a step has depended, in order. */
   #fixed = []
+  /** The outcomes that the handler had seen when it called a step that has started. */
+  #actedOn = new Set()
   #keys = new Map()
   #stored = new Set()
   #children = new Set()
@@ -25,6 +27,7 @@ export class Checker {
   /** `seen` is what the handler had seen when it called the step. */
   stepStarted(site, key, seen) {
     this.dependOn(seen)
+    for (const { outcome } of seen) this.#actedOn.add(outcome)
     if (!this.#identifiesSites) return
     assert.ok(!this.#stored.has(site), `${site} ran again after it was stored`)
     assert.equal(key, this.#keys.get(site) ?? key, `the key of ${site} changed`)
@@ -42,6 +45,12 @@ export class Checker {
   repeatRefused(failed) {
     assert.ok(this.#case.sharesNames, 'a step with its own name was refused')
     if (this.#identifiesSites) assert.ok(failed.readKey && !failed.isFinal, `the repeat of ${failed.site} was refused`)
+  }
+
+  /** Notes that a failure runs again because its repeat was refused, although the handler may have handled it. */
+  retriedForRepeat(outcome) {
+    assert.ok(!this.#actedOn.has(outcome), `${outcome} is retried after a step has depended on it`)
+    this.retried(outcome)
   }
 
   dependOn(seen) {

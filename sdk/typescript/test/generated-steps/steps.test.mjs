@@ -263,11 +263,16 @@ class Run {
     const response = JSON.stringify(this.#respond(route, request))
     for (const write of request?.steps ?? []) this.#noteWrite(write)
     if (route === 'fail' && this.threwFinal) this.#check(() => assert.ok(request.terminal, 'a retry is futile'))
-    if (request?.jobs?.[0]?.failed_steps) world.checker.retried(this.thrown)
+    if (request?.jobs?.[0]?.failed_steps) this.#noteRetry(request.jobs[0].output)
     if (['complete', 'fail', 'release'].includes(route)) this.state = 'settled'
     await world.pause(latenciesMs[world.events % latenciesMs.length])
     await this.#fault()
     return JSON.parse(response)
+  }
+
+  #noteRetry(output) {
+    if (output && isRefusal(output)) this.#check((checker) => checker.retriedForRepeat(outcomeOf(output)))
+    else this.#world.checker.retried(this.thrown)
   }
 
   #noteWrite({ result, error, order }) {

@@ -43,6 +43,8 @@ class Repeats:
         self._writer = writer
         self._failed: dict[str, tuple[Call, int]] = {}
         """By name, the failed call that no call has followed, with the run's position at its failure."""
+        self._keyed: dict[tuple[str, str | None], tuple[Call, int]] = {}
+        """The same by name and arguments, for the failures that have read their key. Other items must not hide them."""
         self._raised: dict[str, BaseException] = {}
         self._kept: dict[Call, int] = {}
         """The occurrence whose key a call has taken over."""
@@ -79,10 +81,12 @@ class Repeats:
                 self._kept[call] = self._kept.get(failed, failed.key.occurrence)
                 if failed.key in self._read:
                     self._read.add(call.key)
-            elif is_same and failed.key in self._read and not call.entry and not failed.entry.get("final"):
-                self._immediate[call] = failed
             if not digest or has_waited != is_same:
                 self._doubtful.add(call)
+        if (failure := self._keyed.pop((name, digest), None)) and not has_retries and not call.entry:
+            failed, position = failure
+            if self._last_wait_position <= position:
+                self._immediate[call] = failed
         return self._raised.get(name)
 
     def has_read_key(self, call: Call) -> bool:
@@ -95,6 +99,8 @@ class Repeats:
     def note_error(self, call: Call, error: BaseException) -> None:
         self._failed[call.key.name] = call, self._journal.position
         self._raised[call.key.name] = error
+        if call.key in self._read and not call.entry.get("final"):
+            self._keyed[call.key.name, call.replay.get("arguments")] = call, self._journal.position
 
     def note_receipt(self, wait: Call) -> None:
         self._last_wait_position = max(self._last_wait_position, wait.position)
@@ -112,6 +118,7 @@ class Repeats:
     def free(self) -> None:
         self._failed.clear()
         self._raised.clear()
+        self._keyed.clear()
         self._immediate.clear()
 
     def _note_read(self, call: Call) -> None:

@@ -67,14 +67,16 @@ interface Step {
   /** Whether this or an earlier try has read that key, so that a service may have acted on it. */
   hasReadKey: boolean
   predecessor: Predecessor | undefined
-  /** Whether a sleep or wait has followed its predecessor. */
-  hasWaited: boolean
+  /** The failed call of its name that has read its key, if no sleep or wait has followed that. */
+  repeats: Call | undefined
 }
 
 export class RunSteps {
   readonly #runner: StepRunner
   readonly #classes: ErrorClasses
   readonly #predecessors = new Map<string, Predecessor>()
+  /** The same for the failures that have read their key, which that of a parallel branch must not hide. */
+  readonly #keyedPredecessors = new Map<string, Predecessor>()
 
   constructor(runner: StepRunner) {
     this.#runner = runner
@@ -94,15 +96,17 @@ export class RunSteps {
     call.onLost = () => runner.sequence.schedule()
     const predecessor = this.#predecessors.get(call.name)
     this.#predecessors.delete(call.name)
-    const hasWaited = predecessor !== undefined && runner.waitedFrom >= predecessor.position
+    const keyed = this.#keyedPredecessors.get(call.name)
+    this.#keyedPredecessors.delete(call.name)
     // A loop that waits and calls a failed step again is taken for a retry.
-    const isRetry = hasWaited && !isPaced(call, predecessor)
+    const isRetry =
+      predecessor !== undefined && runner.waitedFrom >= predecessor.position && !isPaced(call, predecessor)
     const step = {
       call,
       run,
       options,
       predecessor,
-      hasWaited,
+      repeats: keyed && runner.waitedFrom < keyed.position ? keyed.call : undefined,
       keyOccurrence: isRetry ? predecessor.keyOccurrence : call.occurrence,
       hasReadKey: call.stored?.replay?.readKey === true || (isRetry && predecessor.hasReadKey)
     }
@@ -110,6 +114,7 @@ export class RunSteps {
     if (order !== undefined) {
       // An older server has stored no failure, and the next new step of this name must still be refused.
       if (predecessor && order === 0) this.#predecessors.set(call.name, predecessor)
+      if (keyed && order === 0) this.#keyedPredecessors.set(call.name, keyed)
       runner.sequence.replay(call, order)
       return this.#deliver(step, this.#outcomeOf(call, call.stored as StoredStep))
     }
@@ -142,9 +147,8 @@ export class RunSteps {
    * Throws if a step follows its own failure at once. A retry with a new key could repeat the effect, and a service would
    * skip another item with the old one. The job's retry runs the failed call again, which is right for both.
    */
-  #refuseNewKey({ call, options, predecessor, hasWaited }: Step): void {
-    if (!predecessor?.hasReadKey || hasWaited || call.stored || options.retries !== undefined) return
-    const failed = predecessor.call
+  #refuseNewKey({ call, options, repeats: failed }: Step): void {
+    if (!failed || call.stored || options.retries !== undefined) return
     if (!failed.stored || failed.stored.superseded) throw this.#runner.halt(repeatedAfterError(failed, NEW_KEY), true)
     // Running the failed call again could add its effect to that of a fallback.
     const { message, cause } = repeatedAfterError(failed, OTHER_STEPS)
@@ -257,7 +261,9 @@ export class RunSteps {
   #deliver({ call, options, keyOccurrence, hasReadKey }: Step, outcome: Outcome, write?: Write): void {
     this.#runner.deliver(call, outcome, write, () => {
       if ('value' in outcome || options.retries !== undefined) return
-      this.#predecessors.set(call.name, { call, keyOccurrence, hasReadKey, position: this.#runner.sequence.position })
+      const predecessor = { call, keyOccurrence, hasReadKey, position: this.#runner.sequence.position }
+      this.#predecessors.set(call.name, predecessor)
+      if (hasReadKey) this.#keyedPredecessors.set(call.name, predecessor)
     })
   }
 
