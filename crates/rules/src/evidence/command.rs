@@ -78,8 +78,8 @@ pub struct Trail {
     pub is_copy: bool,
     /// The job that replaces it, if it is a failed job whose dead letter was redriven.
     pub redriven_as: Option<Box<Successor>>,
-    /// What it waits for, if it is a job that is blocked, rate-limited, abandoned or retrying a step, or a pushed
-    /// message without an ack. Only [`EvidenceCommand::Locate`] sets it.
+    /// What it waits for, if it is a job that is blocked, rate-limited, abandoned, retrying a step or failed, or a
+    /// pushed message without an ack. Only [`EvidenceCommand::Locate`] sets it.
     pub blocker: Option<Box<Blocker>>,
     /// The names of a job's signals that no wait has taken. Only [`EvidenceCommand::Locate`] sets them.
     pub pending_signals: Box<[Box<str>]>,
@@ -113,6 +113,8 @@ pub enum Blocker {
     Breaker(Box<BreakerView>),
     /// The message is still leased, although its push has succeeded. This is the pusher's report.
     Unacked(Box<str>),
+    /// The job has failed, and a retry replays the failures of these steps, because its handler has caught them.
+    CaughtFailures(Vec<Box<str>>),
 }
 
 /// A message's current location or outcome.

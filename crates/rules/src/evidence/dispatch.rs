@@ -154,6 +154,10 @@ impl Transaction<'_> {
         let signals = job.as_ref().map(|job| self.pending_signals(job)).transpose()?;
         let pending_signals = signals.into_iter().flatten().collect();
         let blocker = match job {
+            Some(job) if job.state() == JobState::Failed => {
+                let steps = self.caught_failures(&job)?;
+                (!steps.is_empty()).then(|| Blocker::CaughtFailures(steps.into_iter().collect()))
+            }
             Some(job) if job.is_blocked() => Some(self.blocker(&job)?),
             Some(job)
                 if job.row.has_calls()

@@ -1,5 +1,6 @@
 //! Failed steps. A stored failure is replayed until it is superseded, and the step's next try then takes its place.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{NewStep, Place, StepAction, StepKind, StepRow, StepState, StepStored, StepView};
@@ -172,6 +173,18 @@ impl Transaction<'_> {
         };
         let error = self.text(&place.result(step.number), step.row.result_bytes.into())?;
         Ok(error.map(|error| error_summary(&error).into()))
+    }
+
+    /// Returns the distinct names of a job's steps whose failures are replayed until the handler passes them on.
+    pub(crate) fn caught_failures(&mut self, job: &Job) -> Step<BTreeSet<Box<str>>> {
+        if !job.row.has_binding_failure() {
+            return Ok(BTreeSet::new());
+        }
+        let is_caught = |row: &StepRow| {
+            row.kind == StepKind::Run && row.state == StepState::Failed && !row.superseded && !row.is_final
+        };
+        let steps = self.steps_at(&Place::own(job), 0..job.journal_length())?;
+        Ok(steps.iter().filter(|step| is_caught(&step.row)).map(|step| step.row.name.clone()).collect())
     }
 
     /// Lets a job that runs again repeat the failed calls on which no step depends, and after a failure such timeouts too.

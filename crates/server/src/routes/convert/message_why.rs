@@ -16,8 +16,8 @@ use super::why::{limits, reached, waits_for};
 use crate::name::called;
 use crate::routes::hiding::quote;
 
-/// The most pending signals that a sentence names.
-const SIGNALS_NAMED: usize = 5;
+/// The most pending signals, or caught steps, that a sentence names.
+const NAMES_SHOWN: usize = 5;
 
 /// A located message.
 pub(crate) struct Located {
@@ -217,14 +217,23 @@ fn about_steps(row: &DeliveryRow, trail: &Trail) -> String {
         let replay = "a retry gets the same error from any caught or final step";
         clauses.push(format!("; {replay}, unless it discards the steps, which repeats all of them"));
     }
-    let signals = &trail.pending_signals;
-    if !signals.is_empty() {
-        let names: Vec<_> = signals.iter().take(SIGNALS_NAMED).map(|name| format!("{name:?}")).collect();
-        let plural = if signals.len() == 1 { "" } else { "s" };
-        let more = if signals.len() > names.len() { " and others" } else { "" };
-        clauses.push(format!("; no wait has taken the signal{plural} {}{more}", names.join(", ")));
+    if let Some(Blocker::CaughtFailures(names)) = trail.blocker.as_deref() {
+        let steps = named("step", names);
+        let remedy = "to run one again, the handler must throw its error, in a group or as a cause";
+        clauses.push(format!("; the handler has caught the failure of {steps}: {remedy}"));
+    }
+    if !trail.pending_signals.is_empty() {
+        clauses.push(format!("; no wait has taken {}", named("signal", &trail.pending_signals)));
     }
     clauses.concat()
+}
+
+/// Returns a phrase such as `the steps "a", "b"`.
+fn named(noun: &str, names: &[Box<str>]) -> String {
+    let shown: Vec<_> = names.iter().take(NAMES_SHOWN).map(|name| format!("{name:?}")).collect();
+    let plural = if names.len() == 1 { "" } else { "s" };
+    let more = if names.len() > shown.len() { " and others" } else { "" };
+    format!("the {noun}{plural} {}{more}", shown.join(", "))
 }
 
 /// Returns the clauses about a failed attempt.

@@ -210,3 +210,16 @@ async fn why_gives_the_error_of_the_step_that_waits_for_its_retry() {
     let jobs = jobs.restart(1).await;
     jobs.assert_explained(&first["id"], "to try step \"pay\" again; last error: declined").await;
 }
+
+#[tokio::test]
+async fn why_names_the_caught_failures_that_a_retry_replays() {
+    let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+    let job = jobs.started_job().await;
+    for (name, is_final) in [("passed on", false), ("mail-a", false), ("spent", true), ("mail-b", false)] {
+        jobs.store_step(&job, json!({ "name": name, "error": "busy", "final": is_final })).await;
+    }
+    jobs.store_step(&job, paid()).await;
+    jobs.end_run("fail", &job, json!({ "failed_steps": [0] })).await;
+    let clause = "the failure of the steps \"mail-a\", \"mail-b\": to run one again, the handler must throw";
+    jobs.assert_explained(&job["id"], clause).await;
+}
