@@ -4,7 +4,7 @@
 //! Stamps start at max(last committed stamp, wall clock) and advance with the monotonic clock. They catch up
 //! immediately with a wall clock that is up to a second ahead, but accept a larger jump only after it has
 //! lasted a minute. Stamps that are ahead of the wall clock run 10% slower until it catches up. They never
-//! stall indefinitely or go backwards.
+//! stall indefinitely or go backwards. While both clocks run at the same rate, a stamp is never in the future.
 //!
 //! While a jump is pending, [`ClockJump`] keeps it from shortening the durations that start. An environment that opens
 //! meanwhile waits too. When the engine starts, only [`Clock::reference_millis`] can show that the wall clock is wrong:
@@ -31,7 +31,7 @@ pub struct Reading {
 
 /// A source of time, replaceable in tests.
 pub trait Clock: Send + Sync {
-    /// Returns the current time.
+    /// Returns the current time. The wall clock is read first, so that a pause between the two cannot put stamps ahead.
     fn read(&self) -> Reading;
 
     /// Returns whether time passes by itself. Only then does a sudden advance show that the process was stalled, which
@@ -80,7 +80,7 @@ pub struct StampClock {
     last: Timestamp,
     last_monotonic: Duration,
     /// The sub-millisecond remainder carried over to the next advance, in microseconds.
-    rest_micros: u64,
+    rest_micros: i64,
     ahead_since: Option<Duration>,
 }
 
@@ -101,28 +101,19 @@ impl StampClock {
     pub fn advance(&mut self, reading: Reading) -> Timestamp {
         let passed = reading.monotonic.saturating_sub(self.last_monotonic);
         self.last_monotonic = self.last_monotonic.max(reading.monotonic);
-        let mut micros = u64::try_from(passed.as_micros()).unwrap_or(u64::MAX);
-        if self.last.as_millis() > reading.wall_millis {
-            micros -= micros / 10;
-        }
-        self.rest_micros = self.rest_micros.saturating_add(micros);
-        let millis = i64::try_from(self.rest_micros / 1_000).unwrap_or(0);
-        self.rest_micros %= 1_000;
-        let mut now = self.last.as_millis().saturating_add(millis);
-        let ahead = reading.wall_millis.saturating_sub(now);
-        if ahead <= 0 {
-            self.ahead_since = None;
-        } else if ahead <= PULL_AT_ONCE_MILLIS {
-            now = reading.wall_millis;
-            self.ahead_since = None;
-        } else {
-            let since = *self.ahead_since.get_or_insert(reading.monotonic);
-            if reading.monotonic.saturating_sub(since) >= PULL_AFTER {
-                now = reading.wall_millis;
-                self.ahead_since = None;
-            }
-        }
-        self.last = Timestamp::from_millis(now.max(self.last.as_millis()));
+        let passed_micros = i64::try_from(passed.as_micros()).unwrap_or(i64::MAX);
+        // In microseconds, and relative to the last stamp.
+        let wall = reading.wall_millis.saturating_sub(self.last.as_millis()).saturating_mul(1_000);
+        let full_speed = self.rest_micros.saturating_add(passed_micros);
+        let slowed = full_speed - passed_micros / 10;
+        let is_jump = wall / 1_000 - full_speed / 1_000 > PULL_AT_ONCE_MILLIS;
+        self.ahead_since = is_jump
+            .then(|| self.ahead_since.unwrap_or(reading.monotonic))
+            .filter(|since| reading.monotonic.saturating_sub(*since) < PULL_AFTER);
+        // Catching up drops the remainder. Added to the wall clock, it would start each later millisecond early.
+        let now = if self.ahead_since.is_some() { full_speed } else { slowed.max(wall) };
+        self.rest_micros = now % 1_000;
+        self.last = Timestamp::from_millis(self.last.as_millis().saturating_add(now / 1_000));
         self.last
     }
 
@@ -204,6 +195,30 @@ mod tests {
         let mut clock = StampClock::new(Timestamp::from_millis(100_000), at(0, 0));
         assert_eq!(clock.advance(at(10_000, 10_000)).as_millis(), 109_000);
         assert_eq!(clock.advance(at(10_000, 10_000)).as_millis(), 109_000);
+    }
+
+    #[test]
+    fn stamps_equal_a_steady_wall_clock_at_every_fraction_of_a_millisecond() {
+        for (start, step) in
+            [0, 400, 999].into_iter().flat_map(|start| [7, 700, 1_300].map(|step| (start, step)))
+        {
+            let read = |micros: u64| Reading {
+                monotonic: Duration::from_micros(micros),
+                wall_millis: ((start + micros) / 1_000).cast_signed(),
+            };
+            let mut clock = StampClock::new(Timestamp::ZERO, read(0));
+            for reading in (1..1_000).map(|count| read(count * step)) {
+                assert_eq!(clock.advance(reading).as_millis(), reading.wall_millis, "{start} {reading:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_lead_shrinks_although_readings_are_further_apart_than_it() {
+        let mut clock = StampClock::new(Timestamp::from_millis(250), at(0, 0));
+        let leads =
+            [1_000, 2_000, 3_000, 4_000].map(|millis| clock.ahead_of(at(millis, millis.cast_signed())));
+        assert_eq!(leads, [150, 50, 0, 0].map(Duration::from_millis));
     }
 
     #[test]

@@ -224,6 +224,12 @@ def now():
     return datetime.now(timezone.utc)
 
 
+def this_millisecond():
+    """Returns the earliest time that a server with millisecond precision can give to a request sent now."""
+    moment = now()
+    return moment - timedelta(microseconds=moment.microsecond % 1000)
+
+
 def is_stream(payload):
     return type(payload).__name__.endswith("StreamPayload")
 
@@ -258,7 +264,7 @@ class Pollers:
         return messages
 
     async def test_a_message_comes_once_with_what_the_server_knows_of_it(self):
-        topic, begun = topic_name(), now()
+        topic, begun = topic_name(), this_millisecond()
         sent = await self.queue.send(topic, {"order": 7})
         answered = now()
         [message] = await self.queue.poll(topic)
@@ -266,8 +272,7 @@ class Pollers:
         self.assertEqual((message.payload, message.message_id), ({"order": 7}, sent))
         self.assertEqual((metadata.topic, metadata.consumer_group, metadata.delivery_count), (topic, "workers", 1))
         self.assertEqual(metadata.content_type, "application/json")
-        # A server may know times to the millisecond only.
-        self.assertLessEqual(begun - timedelta(milliseconds=1), metadata.created_at)
+        self.assertLessEqual(begun, metadata.created_at)
         self.assertLessEqual(metadata.created_at, answered)
         self.assertEqual(metadata.expires_at - metadata.created_at, timedelta(days=1))
         self.assertEqual(await self.queue.poll(topic), [])
@@ -458,7 +463,7 @@ class Pollers:
                 self.assertEqual(message.metadata.delivery_count, count)
                 raise vqs.RetryAfter(delay)
 
-            begun = now()
+            begun = this_millisecond()
             self.assertEqual(ids(await self.queue.poll(topic, handle=fail)), [sent])
         [message] = await self.all(topic, 1)
         self.assertGreaterEqual(now(), begun + timedelta(seconds=1))
@@ -527,7 +532,7 @@ class Pollers:
         await self.queue.extend_lease(message, 30)
         await passed(now() + timedelta(seconds=1))
         self.assertEqual(await self.queue.poll(topic), [])
-        begun = now()
+        begun = this_millisecond()
         await self.queue.extend_lease(message, timedelta(seconds=1))
         [again] = await self.all(topic, 1)
         self.assertGreaterEqual(now(), begun + timedelta(seconds=1))
