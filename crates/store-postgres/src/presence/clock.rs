@@ -1,10 +1,12 @@
 //! Follows the database's clock. Between samples it advances with the monotonic clock, so a jump of this machine's wall
-//! clock does not move it.
+//! clock does not move it. A sample that cannot tell the two clocks apart takes this machine's time, so that with the
+//! database on the same machine, no time is in the future.
 //!
 //! Invariant: a jump that this machine's wall clock contradicts by over [`CLOCK_SKEW_MAX`] is not followed. The time
 //! goes on from before the jump until either clock has been corrected.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -24,31 +26,31 @@ const CLOCK_SAMPLES: usize = 6;
 const SAMPLE_EVERY: Duration = Duration::from_secs(10);
 /// Skew above this is logged.
 pub(crate) const SKEW_WARNING: Duration = Duration::from_secs(5);
-/// The error of two samples from rounding to milliseconds.
+/// The error of comparing two times that were rounded to milliseconds.
 const ROUNDING: Duration = Duration::from_millis(2);
 
 /// An estimate of the database's clock.
 #[derive(Debug)]
 pub(crate) struct DatabaseClock {
     begun: Instant,
-    /// The database's time at `begun`, in Unix milliseconds.
+    /// The database's time at `begun`, in Unix microseconds.
     origin: AtomicI64,
     samples: Mutex<Samples>,
 }
 
 impl DatabaseClock {
     pub(super) fn new() -> Self {
-        Self { begun: Instant::now(), origin: AtomicI64::new(host_millis()), samples: Mutex::default() }
+        Self { begun: Instant::now(), origin: AtomicI64::new(host_micros()), samples: Mutex::default() }
     }
 
     /// Returns the time in Unix milliseconds.
     pub(crate) fn now_millis(&self) -> i64 {
-        self.origin.load(Ordering::Relaxed).saturating_add(millis(self.begun.elapsed()))
+        self.origin.load(Ordering::Relaxed).saturating_add(micros(self.begun.elapsed())) / 1_000
     }
 
     /// Returns how far the time is ahead of this machine's wall clock, in milliseconds.
     pub(crate) fn offset_millis(&self) -> i64 {
-        self.now_millis().saturating_sub(host_millis())
+        self.now_millis().saturating_sub(host_micros() / 1_000)
     }
 
     /// Returns whether a sample is due, or the database's time in a response that has just arrived contradicts the
@@ -60,41 +62,47 @@ impl DatabaseClock {
 
     /// Reads the database's clock, and updates the estimate.
     pub(super) fn sample(&self, session: &mut Session) -> Result<(), StoreError> {
-        let sql = "select (extract(epoch from clock_timestamp()) * 1000)::bigint";
+        let sql = "select (extract(epoch from clock_timestamp()) * 1000000)::bigint";
         // First, so that it does not count as part of the round trip.
         session.prepare(&[sql])?;
-        let (sent, host) = (self.begun.elapsed(), host_millis());
+        let sent = self.begun.elapsed();
         let rows = session.query_prepared(sql, &[], "reading the database's clock")?;
-        let round_trip = self.begun.elapsed().saturating_sub(sent);
+        let host = host_micros();
+        let received = self.begun.elapsed();
         let database: i64 = rows.first().map_or(Ok(host), |row| get(row, 0))?;
-        let sample = Sample {
-            round_trip,
-            origin: database.saturating_sub(millis(sent + round_trip / 2)),
-            skew: database.saturating_sub(host).saturating_sub(millis(round_trip / 2)),
-        };
+        let sample = Sample::new(sent..received, database, host);
         let origin = lock(&self.samples).add(sample, sent);
         self.origin.store(origin, Ordering::Relaxed);
         Ok(())
     }
 }
 
-/// One reading of the database's clock, which can be off by half its round trip.
+/// One reading of the database's clock, which can be off by up to its round trip.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     round_trip: Duration,
     /// The [`DatabaseClock::origin`] that it implies.
     origin: i64,
-    /// How far the database's clock is ahead of this machine's, in milliseconds.
+    /// How far the database's clock is ahead of this machine's, in microseconds.
     skew: i64,
 }
 
 impl Sample {
+    /// Takes the span of the query, the time that it returned, and this machine's time at its end, in Unix microseconds.
+    fn new(query: Range<Duration>, database: i64, host: i64) -> Self {
+        let round_trip = query.end.saturating_sub(query.start);
+        let age = host.saturating_sub(database);
+        let clocks_agree = (0..=micros(round_trip)).contains(&age);
+        let skew = if clocks_agree { 0 } else { micros(round_trip / 2).saturating_sub(age) };
+        Self { round_trip, origin: host.saturating_add(skew).saturating_sub(micros(query.end)), skew }
+    }
+
     fn jump_since(&self, earlier: &Self) -> Duration {
-        Duration::from_millis(self.origin.abs_diff(earlier.origin))
+        Duration::from_micros(self.origin.abs_diff(earlier.origin))
     }
 
     fn skew_size(&self) -> Duration {
-        Duration::from_millis(self.skew.unsigned_abs())
+        Duration::from_micros(self.skew.unsigned_abs())
     }
 
     /// A jump that brings the clocks together is a correction, and one that both make is a sleep of this machine.
@@ -124,7 +132,7 @@ impl Samples {
         if self.followed.back().is_some_and(|last| sample.is_contradicted_since(last)) {
             self.due_at = now;
             if let Some(lasted) = self.contradicted.failed(now) {
-                tracing::error!(database_ahead_ms = sample.skew, ?lasted, "{JUMP_IGNORED}");
+                tracing::error!(database_ahead_ms = sample.skew / 1_000, ?lasted, "{JUMP_IGNORED}");
             }
         } else {
             if let Some(lasted) = self.contradicted.over(now) {
@@ -146,7 +154,7 @@ impl Samples {
         let is_skewed = sample.skew_size() > SKEW_WARNING + sample.round_trip;
         if is_skewed && !self.is_skewed {
             tracing::warn!(
-                database_ahead_ms = sample.skew,
+                database_ahead_ms = sample.skew / 1_000,
                 "clock skew detected between this machine and the database"
             );
         }
@@ -157,8 +165,12 @@ impl Samples {
 const JUMP_IGNORED: &str = "ignoring a jump of the database's clock that this machine's clock contradicts; correct the \
      wrong clock or, if the database's is right, restart the server with MILLPOND_TRUST_DATABASE_CLOCK=true";
 
-fn host_millis() -> i64 {
-    millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+fn host_micros() -> i64 {
+    micros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+fn micros(duration: Duration) -> i64 {
+    i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
 }
 
 fn millis(duration: Duration) -> i64 {
@@ -169,7 +181,7 @@ fn millis(duration: Duration) -> i64 {
 mod tests {
     use super::*;
 
-    const DAY: i64 = 86_400_000;
+    const DAY: i64 = 86_400_000_000;
 
     /// Takes how many days the database's clock and this machine's are ahead at each sample. Returns how many the
     /// estimate is. Each round trip is longer than the last, so a new sample never wins by its precision.
@@ -209,9 +221,17 @@ mod tests {
         lock(&clock.samples).due_at = Duration::MAX;
         let sent_at = clock.now_millis();
         assert_eq!(
-            [-DAY, 0, DAY].map(|jump| clock.needs_sample(sent_at, sent_at + jump)),
+            [-DAY, 0, DAY].map(|jump| clock.needs_sample(sent_at, sent_at + jump / 1_000)),
             [true, false, true]
         );
+    }
+
+    #[test]
+    fn a_sample_takes_this_machines_time_unless_the_databases_differs() {
+        let query = Duration::from_micros(700)..Duration::from_micros(8_700);
+        let origin = |database| Sample::new(query.clone(), DAY + database, DAY + 8_700).origin - DAY;
+        assert_eq!([700, 1_500, 8_700].map(origin), [0; 3], "whenever the query ran");
+        assert_eq!([-5_300, 14_700].map(origin), [-10_000, 10_000], "by the middle of the round trip");
     }
 
     #[test]
