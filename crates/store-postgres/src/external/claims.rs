@@ -33,8 +33,10 @@ pub(crate) const CLAIM: &str = concat!(
     " where t.state = 2 and t.lease_generation = n.generation and (select h.epoch from head h where h.environment = $1 order by h.commit_seq desc limit 1) = $4 \
      on conflict do nothing"
 );
-/// Inserts claims one by one, and returns the positions of those that open transactions hold.
-const CLAIM_EACH: &str = "select claim_each($1, $2, $3, $4)";
+/// Inserts claims one by one, and returns the positions of those that open transactions hold. The subquery locks the
+/// function's tables before its short timeout applies, so that a vacuum's lock on a table does not pass for a held key.
+const CLAIM_EACH: &str =
+    "select claim_each($1, $2, $3, $4) where not exists (select from settlement, delivery, head limit 0)";
 pub(crate) const CLAIMED: &str = "select n.delivery, n.generation, \
      coalesce((select s.owner from settlement s where s.environment = $1 and s.delivery = n.delivery \
      and s.generation = n.generation), true), (select h.epoch from head h where h.environment = $1 \

@@ -106,6 +106,30 @@ fn claiming_takes_bounded_time_however_many_leases_a_transaction_settles() {
 }
 
 #[test]
+fn a_lock_on_a_table_delays_a_claim_and_does_not_count_as_holding_it() {
+    let cluster = Cluster::start().expect("PostgreSQL is installed");
+    let url = cluster.url("postgres");
+    let factory = factory(&url);
+    let mut owner = owner(&factory);
+    owner.send([leased(1)]);
+    let connect = || postgres::Client::connect(&url, postgres::NoTls).expect("the server runs");
+    let mut locker = connect();
+    // The lock with which a vacuum truncates a table.
+    locker.batch_execute("begin; lock table millpond.settlement").expect("it is locked");
+    let mut observer = connect();
+    let unlocking = std::thread::spawn(move || {
+        let waiting = "select from pg_locks where not granted and mode = 'AccessShareLock' \
+                       and relation = 'millpond.settlement'::regclass";
+        eventually("the claim waits without its short timeout", || {
+            (!observer.query(waiting, &[]).expect("locks can be listed").is_empty()).then_some(())
+        });
+        locker.batch_execute("commit").expect("it commits");
+    });
+    assert_eq!(claim(&mut owner, [1]), [(1, Claim::Free)]);
+    unlocking.join().expect("it does not panic");
+}
+
+#[test]
 fn a_savepoint_rollback_frees_a_claim_and_a_prepared_transaction_holds_it() {
     let cluster =
         Cluster::start_with(&[("max_prepared_transactions", "2")]).expect("PostgreSQL is installed");
