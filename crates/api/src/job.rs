@@ -231,6 +231,11 @@ const FETCHING: &[Field] = &[
         Counter,
         "A number that the worker uses for no other fetch, so that it can abandon this one.",
     ),
+    optional(
+        "ignores_cancellations",
+        Boolean,
+        "Declares that the worker's watch will have no `cancellations_after`, so no job waits for its aborted handlers.",
+    ),
 ];
 
 /// `:fetch`.

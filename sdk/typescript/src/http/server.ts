@@ -12,6 +12,7 @@ export type Feature =
   | 'after'
   | 'digest'
   | 'id_seed'
+  | 'ignores_cancellations'
   | 'report'
   | 'step_order'
   | 'stopping'

@@ -296,6 +296,7 @@ export interface components {
             } | null;
             ignore_groups?: string[] | null;
             ignore_start_at?: boolean | null;
+            ignores_cancellations?: boolean | null;
             include_metadata?: boolean | null;
             max_jobs?: number | null;
             max_priority?: number | null;

@@ -58,6 +58,7 @@ export class Fetcher {
   readonly worker: WorkerIdentity
   readonly #connection: Connection
   readonly #identity: string
+  readonly #watchesCancellations: () => boolean
   readonly #timeouts = new FetchTimeouts()
   readonly #abandoned: number[] = []
   #abandoning: Promise<void> | undefined
@@ -67,10 +68,11 @@ export class Fetcher {
   #number = 0
   #abandonedCount = 0
 
-  constructor(connection: Connection) {
+  constructor(connection: Connection, watchesCancellations: () => boolean = () => true) {
     const host = hostname().slice(0, HOST_LENGTH_MAX) || 'unknown'
     this.worker = { id: randomUUID(), host, process_id: process.pid }
     this.#connection = connection
+    this.#watchesCancellations = watchesCancellations
     this.#identity = `"worker":${JSON.stringify(this.worker)}`
   }
 
@@ -143,7 +145,7 @@ export class Fetcher {
   ): Promise<Fetched> {
     const { signal, untraced, heartbeats, completes } = options
     const number = mayNumber && this.#connection.server.supports('fetch_number') ? ++this.#number : undefined
-    const numbering = number === undefined ? '' : `${this.#identity},"fetch_number":${number}`
+    const numbering = number === undefined ? '' : this.#workerFields(number, request)
     const json = `{${fields}${fields && numbering && ','}${numbering}}`
     const sentAt = now()
     const endGuard = number === undefined ? undefined : this.#guard(queue, number, heartbeats)
@@ -175,6 +177,8 @@ export class Fetcher {
         this.#connection.server.noteLacking('fetch_number')
         return this.#send(queue, request, fields, false, deadline, options)
       }
+      if (this.#connection.server.noteRefusal('ignores_cancellations', error))
+        return this.#send(queue, request, fields, mayNumber, deadline, options)
       if (!isRefusal(error)) this.#abandon(queue, number, heartbeats)
       // The stall explains a timeout, and the server refuses a fetch that arrives after it was abandoned.
       const isLate = hasCode(error, 'invalid_state') && error.field === 'fetch_number'
@@ -182,6 +186,14 @@ export class Fetcher {
       this.#timeouts.noteFailure(queue, now() - sentAt)
       throw error
     }
+  }
+
+  /** Until the first watch, the server assumes that a worker with a grace aborts handlers, and holds jobs back for them. */
+  #workerFields(number: number, { grace }: JobFetchInput): string {
+    const fields = `${this.#identity},"fetch_number":${number}`
+    const ignores =
+      grace !== undefined && !this.#watchesCancellations() && this.#connection.server.supports('ignores_cancellations')
+    return ignores ? `${fields},"ignores_cancellations":true` : fields
   }
 
   /**

@@ -178,7 +178,7 @@ class Watcher {
 
   constructor(connection: Connection) {
     this.#connection = connection
-    this.fetcher = new Fetcher(connection)
+    this.fetcher = new Fetcher(connection, () => this.#watchesCancellations())
   }
 
   get server(): Server {
@@ -230,6 +230,11 @@ class Watcher {
   /** Renews after a delay, so that a burst of changes shares one watch. */
   renewShortly(): void {
     if (!this.#timer) this.#renewAfter(RENEWAL_DELAY_MS)
+  }
+
+  #watchesCancellations(): boolean {
+    for (const watch of this.watches) if (watch.onCancelled) return true
+    return false
   }
 
   #renewAfter(delayMs: number): void {

@@ -6,9 +6,10 @@ import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Millpond } from 'millpond'
 
+import { startProxy } from '../support/proxy.mjs'
 import { uniqueEnvironment } from '../support/server.mjs'
 import { eventually } from '../support/wait.mjs'
-import { gate, HOUR, jobIn, like, stateOf, useServer } from './support.mjs'
+import { fetchIds, gate, HOUR, jobIn, like, stateOf, useServer } from './support.mjs'
 
 const start = useServer()
 const hasFetched = (boss) =>
@@ -133,6 +134,34 @@ test('a worker sends heartbeats, and aborts only the signal of a job that it has
   release.open()
   await jobIn(boss, 'q', kept.id, 'completed')
   assert.deepEqual(...like(await boss.getJobById('q', lost.id), { state: 'active', retryCount: 1 }))
+})
+
+test("a job that is failed before its worker's first watch can be fetched at once", async (t) => {
+  const proxy = await startProxy(t, start.url)
+  const [started, release] = [gate(), gate()]
+  proxy.refuse = ({ verbs }) => verbs.includes('watch') && release
+  const boss = await start(t, { q: { retryDelay: HOUR } }, { url: proxy.url })
+  const id = await boss.send('q')
+  await boss.work('q', async () => {
+    started.open()
+    await release
+  })
+  await started
+  await boss.fail('q', id)
+  const fetched = await fetchIds(boss, 'q', { ignoreStartAfter: true })
+  release.open()
+  await boss.offWork('q')
+  assert.deepEqual(fetched, [id])
+})
+
+test('a worker runs jobs on a server that predates ignores_cancellations', async (t) => {
+  const proxy = await startProxy(t, start.url)
+  proxy.lacks = 'ignores_cancellations'
+  const boss = await start(t, undefined, { url: proxy.url })
+  const ids = await boss.insert('q', [{}, {}], { returnId: true })
+  await boss.work('q', async () => {})
+  for (const id of ids) await jobIn(boss, 'q', id, 'completed')
+  assert.equal(proxy.requests.filter(({ body }) => body.includes(proxy.lacks)).length, 1)
 })
 
 test('a handler that times out fails its job and holds its worker until it returns', async (t) => {

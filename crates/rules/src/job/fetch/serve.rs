@@ -36,7 +36,7 @@ impl Core {
             Some((worker, _)) => {
                 self.jobs.roster.pollers.insert(queue, (worker.id, stamp.now));
                 // A client that only fetches has no timeouts to report, and so asks for no grace.
-                if fetch.grace > Span::ZERO {
+                if fetch.grace > Span::ZERO && !fetch.ignores_cancellations {
                     self.jobs.places.expect_watch(queue, worker.id, stamp.now);
                 }
             }

@@ -336,6 +336,9 @@ pub struct Fetch {
     /// The worker and a number that it uses for no other fetch, which are stored with the leases. A number that was
     /// abandoned or still holds jobs is rejected. Default: none.
     pub worker: Option<(Worker, u64)>,
+    /// Whether the worker's watch will not ask for cancellations. Otherwise a worker with a grace is expected to, and its
+    /// aborted jobs keep their places even before its first watch. Default: `false`.
+    pub ignores_cancellations: bool,
     /// Whether the worker replays failed steps. If not, it gets no job that depends on one. Default: `false`.
     pub replays_failures: bool,
 }
@@ -354,6 +357,7 @@ impl Default for Fetch {
             grace: Span::ZERO,
             settled_by_sql: false,
             worker: None,
+            ignores_cancellations: false,
             replays_failures: false,
         }
     }

@@ -197,6 +197,7 @@ pub(crate) fn fetch(body: &Parsed<'_>) -> Result<Fetch, ApiError> {
     fetch.outputs = body.get("include_metadata").flag();
     fetch.grace = span(body.get("grace")).unwrap_or_default();
     fetch.settled_by_sql = body.get("settled_by_sql").flag();
+    fetch.ignores_cancellations = body.get("ignores_cancellations").flag();
     fetch.worker = match (super::worker::identity(body.get("worker")), body.get("fetch_number").number()) {
         (None, None) => None,
         (None, Some(_)) => return Err(InputError::missing("worker".to_owned()).into()),

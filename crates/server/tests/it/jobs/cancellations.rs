@@ -105,3 +105,15 @@ async fn a_job_keeps_its_place_before_the_first_watch_of_a_worker_that_asked_for
         assert_eq!(jobs.fetch().await, json!([2]), "{grace}, {watches}");
     }
 }
+
+#[tokio::test]
+async fn a_job_keeps_no_place_before_the_first_watch_of_a_worker_that_ignores_cancellations() {
+    let jobs = Jobs::with(json!({ "policy": "singleton" })).await;
+    let id = jobs.send(json!({ "data": 1 })).await;
+    jobs.send(json!({ "data": 2 })).await;
+    let fetch =
+        json!({ "worker": worker(1), "fetch_number": 1, "grace": "5s", "ignores_cancellations": true });
+    jobs.call("fetch", fetch).await.ok();
+    assert!(jobs.settle("cancel", &id).await);
+    assert_eq!(jobs.fetch().await, json!([2]));
+}
