@@ -112,7 +112,7 @@ class Steps:
 
     def refuse_new_key(self, failed: Call) -> NoReturn:
         """Fails the attempt. Its retry runs the failed call again, which suits a loop of tries and one of items."""
-        remedy = "give each item its own name, or use job.using(retries=…)"
+        remedy = "give each item its own name, or retry inside the step or with job.using(retries=…)"
         if failed.state == "absent":
             self._refuse(failed.key.name, failed.error, remedy)
         # Running the failed call again could add its effect to that of a fallback.

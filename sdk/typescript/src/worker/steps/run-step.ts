@@ -17,7 +17,7 @@ import type { StoredStep, Write } from './types.js'
 
 /** The advice for a step that may not follow its own failure. */
 const OLDER_SERVER = 'upgrade the server, give each item its own name, or retry inside the step'
-const NEW_KEY = 'give each item its own name, or use the option retries'
+const NEW_KEY = 'give each item its own name, or retry inside the step or with the option retries'
 const OTHER_STEPS = `a retry cannot run it again, since other steps have started; ${NEW_KEY}`
 
 /** One call of a step's function. */
