@@ -225,6 +225,7 @@ impl Transaction<'_> {
         leased.forget_suspension(self.now);
         leased.end_resumption();
         leased.end_aside();
+        leased.note_worker(fetch);
         if leased.row.settings.heartbeat.is_some() {
             leased.edit().grace = fetch.grace;
         }

@@ -116,6 +116,10 @@ impl Simulation for World {
                 let misread =
                     jobs.iter().find(|job| job.row.has_binding_failure() && !fetch.replays_failures);
                 demand!(misread.is_none(), "an older worker got {misread:?}");
+                let mut keyed =
+                    jobs.iter().filter(|job| job.policy == Policy::Singleton && job.row.key.is_some());
+                let mistaken = keyed.find(|job| job.row.frees_key == fetch.replays_failures);
+                demand!(mistaken.is_none(), "{mistaken:?} treats its key as the other kind of worker would");
                 jobs.iter().try_for_each(|job| self.check_scope(job))?;
                 let leases = jobs.iter().map(|job| (job.row.id, job.delivery.lease_generation));
                 self.held.extend(leases.map(|(id, generation)| Held { id, generation, seen: Vec::new() }));

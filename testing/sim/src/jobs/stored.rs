@@ -73,7 +73,10 @@ impl Job {
 
     /// Returns whether it holds its singleton key between two runs of one attempt.
     pub(super) fn keeps_key(&self) -> bool {
-        self.policy == Policy::Singleton && self.row.key.is_some() && self.row.resumption.is_some()
+        self.policy == Policy::Singleton
+            && self.row.key.is_some()
+            && self.row.resumption.is_some()
+            && !self.row.frees_key
     }
 
     /// Returns whether it keeps other jobs with its key from starting.

@@ -69,9 +69,21 @@ impl Job {
     /// sleep would stop them all.
     pub(in crate::job) fn keeps_key(&self) -> bool {
         self.row.resumption.is_some()
-            && self.queue.policy == Policy::Singleton
-            && self.row.key.is_some()
+            && self.has_singleton_key()
+            && !self.row.frees_key
             && !planted!(SuspensionFreesKey)
+    }
+
+    fn has_singleton_key(&self) -> bool {
+        self.queue.policy == Policy::Singleton && self.row.key.is_some()
+    }
+
+    /// Notes which kind of worker has leased it. A program for version 0.4 may wait for another job with the same key.
+    pub(in crate::job) fn note_worker(&mut self, fetch: &Fetch) {
+        let frees_key = self.has_singleton_key() && !fetch.replays_failures;
+        if self.row.frees_key != frees_key {
+            self.edit().frees_key = frees_key;
+        }
     }
 }
 

@@ -117,6 +117,9 @@ pub struct JobRow {
     /// Set while it is queued in the middle of an attempt that has stored steps.
     #[serde(skip_serializing_if = "is_default")]
     pub resumption: Option<Resumption>,
+    /// Whether its last worker follows version 0.4, whose jobs give up their singleton key between two runs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub frees_key: bool,
     /// Whether it was stopped while active, so that it is cancelled instead of running again.
     #[serde(skip_serializing_if = "is_default")]
     pub stopping: bool,

@@ -27,6 +27,26 @@ async fn a_job_keeps_its_singleton_key_between_steps_even_from_older_and_more_ur
 }
 
 #[tokio::test]
+async fn a_job_of_a_worker_of_version_0_4_can_wait_for_another_with_its_singleton_key() {
+    let jobs = Jobs::with(json!({ "policy": "singleton" })).await;
+    let fetch_as_older = async || jobs.call("fetch", json!({})).await.ok()["jobs"][0].take();
+    let waiter = jobs.send(json!({ "singleton_key": "k" })).await;
+    jobs.suspend(&fetch_as_older().await, approval()).await;
+    let sender = jobs.send(json!({ "singleton_key": "k" })).await;
+    assert_eq!(fetch_as_older().await["id"], sender);
+    jobs.signal(&waiter, "yes").await.ok();
+    assert_eq!(jobs.fetch().await, json!([]), "only one job of the key is active");
+    assert!(jobs.settle("complete", &sender).await);
+
+    // A current worker continues it, and keeps the key from then on.
+    jobs.send(json!({ "singleton_key": "k" })).await;
+    let resumed = jobs.next_job().await;
+    assert_eq!(resumed["id"], waiter);
+    jobs.suspend(&resumed, json!({ "kind": "sleep", "name": "nap", "duration": "1h" })).await;
+    assert_eq!(jobs.fetch().await, json!([]));
+}
+
+#[tokio::test]
 async fn a_suspended_job_without_a_key_lets_the_next_singleton_run() {
     let jobs = Jobs::with(json!({ "policy": "singleton" })).await;
     jobs.suspend(&jobs.started_job().await, approval()).await;
