@@ -216,7 +216,8 @@ impl Transaction<'_> {
     /// If the job's group has reached its limit, parks the job's lane and returns the reason.
     pub(in crate::job) fn enforce_group_rate(&mut self, job: &Job) -> Step<Option<JobWhy>> {
         let Some((group, limit)) = self.limited_group(job)? else { return Ok(None) };
-        self.park(job, &group).map(|()| Some(JobWhy::GroupRateLimited(group, limit)))
+        self.turn.set_aside += usize::from(self.park(job, &group)?);
+        Ok(Some(JobWhy::GroupRateLimited(group, limit)))
     }
 
     /// Requests the entries that the limit on a job's group would read.
@@ -235,7 +236,7 @@ impl Transaction<'_> {
             }
         }
         self.count_cost(job)?;
-        self.enforce_group_rate(job).map(drop)
+        self.limited_group(job)?.map_or(Ok(()), |(group, _)| self.park(job, &group).map(drop))
     }
 
     /// Subtracts up to `most` entries of starts that have left the window. Returns their number.

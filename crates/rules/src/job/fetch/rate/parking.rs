@@ -53,13 +53,17 @@ impl Transaction<'_> {
         Ok(self.marks(&job.queue, &group.id)?.iter().any(|(key, _)| *key == mark))
     }
 
-    pub(super) fn park(&mut self, job: &Job, group: &str) -> Step<()> {
-        let Some(mark) = job.parking_mark().filter(|_| !job.queue.is_unparking) else { return Ok(()) };
-        if self.marks(&job.queue, group)?.len() < LANES_MAX {
-            self.head_of_lane(job)?.map_or(Ok(()), |head| self.unlist(head))?;
-            self.put(mark, Some(JobValue::Count(1)));
+    /// Returns whether it has parked a lane that was not parked before.
+    pub(super) fn park(&mut self, job: &Job, group: &str) -> Step<bool> {
+        let Some(mark) = job.parking_mark().filter(|_| !job.queue.is_unparking) else { return Ok(false) };
+        let marks = self.marks(&job.queue, group)?;
+        if marks.len() >= LANES_MAX {
+            return Ok(false);
         }
-        Ok(())
+        self.head_of_lane(job)?.map_or(Ok(()), |head| self.unlist(head))?;
+        let is_new = marks.iter().all(|(key, _)| *key != mark);
+        self.put(mark, Some(JobValue::Count(1)));
+        Ok(is_new)
     }
 
     fn unpark(&mut self, queue: &JobQueueRow, marks: Vec<(JobKey, JobValue)>) -> Step<usize> {

@@ -17,7 +17,7 @@ use crate::apply::{Step, Stop};
 use crate::command::Command;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::fetch::Fetched;
-use crate::job::limits::{CLAIM_AFTER_POLL, CLAIM_AFTER_WAIT};
+use crate::job::limits::{CLAIM_AFTER_POLL, CLAIM_AFTER_WAIT, PARKED_CLAIMS_MAX};
 use crate::job::transaction::Transaction;
 use crate::job::{Fetch, JobCommand, JobQueueRow, Span};
 use crate::planted;
@@ -85,7 +85,7 @@ pub(crate) struct Turn {
     pub(in crate::job) is_closed: bool,
     /// Whether a job waits for the window that all the others need too.
     pub(in crate::job) is_blocked: bool,
-    /// The number of jobs that it has set aside.
+    /// The number of jobs that it has set aside, and of lanes that it has parked instead of starting their job.
     pub(in crate::job) set_aside: usize,
 }
 
@@ -248,6 +248,9 @@ impl Core {
         if turn.is_closed {
             return self.drop_claims(queue.queue);
         }
+        if turn.set_aside > 0 {
+            self.limit_parked_claims();
+        }
         for (group, change) in &turn.changes {
             let has_rival = self.jobs.turns.claims(limit, group).any(|(other, _)| other != claimant);
             self.set_claim(limit, group, claimant, change.claim.filter(|own| own.job.is_some() || has_rival));
@@ -256,6 +259,21 @@ impl Core {
         let is_needed = |group: &str| turn.changes.get(group).is_some_and(|change| change.has_seen_job);
         let unneeded: Vec<_> = claimed.listed.iter().filter(|group| !is_needed(group)).cloned().collect();
         unneeded.iter().for_each(|group| self.set_claim(limit, group, claimant, None));
+    }
+
+    /// Drops all claims for parked jobs once there are too many. Those in windows that are in demand soon return,
+    /// whereas refusing new claims would leave the room to windows that may be idle for days.
+    fn limit_parked_claims(&mut self) {
+        let claimants = &self.jobs.turns.claimants;
+        if claimants.values().map(|claimed| claimed.parked.len()).sum::<usize>() < PARKED_CLAIMS_MAX {
+            return;
+        }
+        let parked = claimants.iter().flat_map(|(claimant, claimed)| {
+            claimed.parked.iter().map(|group| (claimed.limit, group.clone(), *claimant))
+        });
+        for (limit, group, claimant) in parked.collect::<Vec<_>>() {
+            self.set_claim(limit, &group, claimant, None);
+        }
     }
 
     fn set_claim(&mut self, limit: LimitNumber, group: &str, claimant: Claimant, claim: Option<Claim>) {
