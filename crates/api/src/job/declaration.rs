@@ -32,6 +32,9 @@ pub const RESETTABLE: &[&str] = &[
     "warning_size",
 ];
 
+/// The most tasks in all the queues of one declaration. The server keeps each in memory.
+pub const TASKS_MAX: usize = 100_000;
+
 const DECLARATION: Shape = Object(&[&[
     required("queue", QueueId, "The job queue."),
     optional(
@@ -55,6 +58,10 @@ pub const DECLARE: Shape = Object(&[&[
         Word(&["ensure", "apply", "renew"]),
         "`ensure` only creates queues, `apply` also changes them, and `renew` changes only what no living worker has declared.",
     ),
-    required("queues", List(&DECLARATION, 0, JOBS_MAX), "The queues, each once."),
+    required(
+        "queues",
+        List(&DECLARATION, 0, JOBS_MAX),
+        "The queues, each once, with at most 100,000 tasks in all.",
+    ),
     limit::DECLARED,
 ]]);

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use millpond_api::job::declaration::TASKS_MAX;
 use millpond_api::response;
 use millpond_api::shape::Parsed;
+use millpond_rules::Rejection;
 use millpond_rules::job::worker::WorkerId;
 use millpond_rules::job::{
     Declare, DeclareMode, Declared, JobQueueView, NewJob, QueueDeclaration, QueueOptions, RateLimit, Setting,
@@ -13,10 +15,18 @@ use serde_json::{Value, json};
 
 use super::limit::{circuit_breaker, read_settings};
 use super::{job_input, job_queue, job_settings};
+use crate::error::ApiError;
 
-pub(crate) fn declare(body: &Parsed<'_>) -> Declare {
+pub(crate) fn declare(body: &Parsed<'_>) -> Result<Declare, ApiError> {
+    // Before the conversion, which takes several times the memory of the body.
+    let count_tasks = |queue: &Parsed<'_>| queue.get("tasks").members().map_or(0, <[_]>::len);
+    let tasks: usize = body.get("queues").items().iter().map(count_tasks).sum();
+    if tasks > TASKS_MAX {
+        let limit = format!("at most {TASKS_MAX} in all the queues of one declaration");
+        return Err(Rejection::out_of_range("tasks", tasks, limit).into());
+    }
     let limit = |limit: &Parsed<'_>| (limit.get("name").boxed().unwrap_or_default(), read_settings(limit));
-    Declare {
+    Ok(Declare {
         worker: body.get("worker_id").uuid().map(WorkerId),
         mode: match body.get("mode").text() {
             Some("apply") => DeclareMode::Apply,
@@ -25,7 +35,7 @@ pub(crate) fn declare(body: &Parsed<'_>) -> Declare {
         },
         queues: body.get("queues").items().iter().map(queue).collect(),
         limits: body.get("limits").items().iter().map(limit).collect(),
-    }
+    })
 }
 
 fn queue(body: &Parsed<'_>) -> QueueDeclaration {

@@ -83,6 +83,19 @@ async fn an_invalid_declaration_changes_nothing() {
 }
 
 #[tokio::test]
+async fn a_declaration_with_too_many_tasks_in_all_is_refused() {
+    let jobs = Jobs::with(json!({})).await;
+    let tasks: Value = (0..2_000).map(|number| (number.to_string(), json!({}))).collect();
+    let queues: Value =
+        (0..51).map(|number| json!({ "queue": format!("q{number}"), "tasks": tasks })).collect();
+    let reply = jobs.server.post("/v1/jobs:declare", json!({ "mode": "apply", "queues": queues })).await;
+    assert_refused(&reply, "tasks");
+    let detail = reply.json()["detail"].to_string();
+    assert!(detail.contains("102000") && detail.contains("100000"), "{detail}");
+    assert_eq!(jobs.server.get("/v1/jobQueues/q0").await.status, 404);
+}
+
+#[tokio::test]
 async fn an_override_stays_until_its_declaration_changes_or_it_is_reset() {
     let jobs = Jobs::with(json!({ "retry_limit": 2 })).await;
     jobs.apply(json!({ "options": { "concurrency_max": 4 } })).await;

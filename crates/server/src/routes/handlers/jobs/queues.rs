@@ -49,7 +49,7 @@ pub(crate) async fn declare(
     body: Body,
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
-    let declare = job_declaration::declare(&request::declaration::DECLARE.parse(&body)?);
+    let declare = job_declaration::declare(&request::declaration::DECLARE.parse(&body)?)?;
     if declare.mode != DeclareMode::Ensure {
         caller().require_role(&[Role::Worker], "a declaration whose mode is not ensure")?;
     }
