@@ -1,11 +1,14 @@
-//! Verifies an environment's checksums and counters in one pass over a snapshot. Nothing is changed.
+//! Verifies an environment's checksums and counters on a snapshot. Nothing is changed.
+
+mod entries;
 
 use std::collections::BTreeMap;
 
 use millpond_rules::id::{MessageId, QueueNumber, Sequence};
-use millpond_rules::job::JobId;
+use millpond_rules::job::{JobEntry, JobId, JobKey, JobValue};
 use millpond_rules::queue::{CountersRow, DeliveryRow, MessageRow, QueueRow, Role};
-use millpond_store::{Snapshots, StoreError, StoreErrorKind, StoredRow};
+use millpond_rules::record::Record;
+use millpond_store::{Snapshot, Snapshots, StoreError, StoreErrorKind, StoredRow};
 
 use crate::MoveProgress;
 
@@ -16,7 +19,7 @@ pub struct Damage {
     pub queue: Option<String>,
     /// The message, if the damage is within one.
     pub message: Option<MessageId>,
-    /// The job, if the message is one.
+    /// The job, if the damage is within one.
     pub job: Option<JobId>,
     /// A description of the damage.
     pub problem: String,
@@ -50,6 +53,7 @@ struct Checker {
     /// The intact bytes in each message's chunks. A snapshot has them before the messages.
     chunks: BTreeMap<Sequence, u64>,
     messages: u64,
+    damaged_entries: Vec<JobKey>,
     found: Vec<Damage>,
 }
 
@@ -75,13 +79,32 @@ impl Checker {
         loop {
             let page = snapshot.next_page()?;
             if page.is_empty() {
-                self.check_counters();
-                return Ok(());
+                break;
             }
             done.rows += page.len() as u64;
             page.into_iter().for_each(|row| self.take(row));
             progress(done);
         }
+        self.check_counters();
+        drop(snapshot);
+        if !self.damaged_entries.is_empty() {
+            self.name_damaged_entries(from.snapshot(environment)?.as_mut())?;
+        }
+        Ok(())
+    }
+
+    fn name_damaged_entries(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), StoreError> {
+        let jobs = entries::find_jobs(snapshot, &self.damaged_entries)?;
+        for (key, job) in self.damaged_entries.iter().zip(jobs) {
+            let part = key.checked_part().unwrap_or("an entry");
+            self.found.push(Damage {
+                queue: job.and_then(|(queue, _)| self.name_of(queue)),
+                message: None,
+                job: job.map(|(_, id)| id),
+                problem: format!("{part} fails its checksum (entry {})", key.0),
+            });
+        }
+        Ok(())
     }
 
     fn take(&mut self, row: StoredRow) {
@@ -103,6 +126,9 @@ impl Checker {
             }
             StoredRow::Delivery(delivery, message) => {
                 self.check_delivery(&delivery, message.as_ref(), is_damaged)
+            }
+            StoredRow::Record(Record::Job(JobEntry { key, value: JobValue::Damaged })) => {
+                self.damaged_entries.push(key);
             }
             _ => {}
         }

@@ -8,6 +8,7 @@
 
 mod batch;
 mod breaker;
+mod damage;
 mod declaration;
 pub(crate) mod due;
 pub(crate) mod fetch;

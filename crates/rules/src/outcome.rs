@@ -333,6 +333,8 @@ pub enum Rejection {
     JobBatchNotFound(JobId),
     /// This job conflicts with another.
     JobConflict(JobId, Refusal),
+    /// A stored step, signal or outcome of this job is damaged.
+    JobDamaged(JobId),
     /// This job is no longer in the attempt that a step names.
     JobStale(JobId),
     /// This limit cannot be deleted, because this queue uses it.

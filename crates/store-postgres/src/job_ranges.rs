@@ -4,7 +4,8 @@
 use millpond_rules::job::{IndexBounds, JobRange};
 use millpond_rules::{RowKey, Rows};
 use millpond_store::StoreError;
-use millpond_store::persisted::{job_entry_from_text, job_range_to_text, state_code};
+use millpond_store::checksum::job_entry_or_damaged;
+use millpond_store::persisted::{job_range_to_text, state_code};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 use uuid::Uuid;
@@ -15,8 +16,8 @@ use crate::text::stored;
 
 /// Omits the values after those that reach [`JobRange::BYTES_MAX`].
 pub(crate) const JOB_ENTRIES: &str = "select case when t.bytes - octet_length(t.value) < 4194304 then t.value end, \
-     t.bytes, n.place from unnest($2::integer[], $3::bigint[], $4::text[], \
-     $5::text[]) n(place, most, first, until) cross join lateral (select t.value, sum(octet_length(t.value)) \
+     t.bytes, t.key, n.place from unnest($2::integer[], $3::bigint[], $4::text[], \
+     $5::text[]) n(place, most, first, until) cross join lateral (select t.key, t.value, sum(octet_length(t.value)) \
      over (order by t.key rows unbounded preceding) as bytes from record t \
      where t.environment = $1 and t.key >= n.first collate \"C\" and t.key < n.until collate \"C\" \
      order by t.key limit n.most) t";
@@ -155,7 +156,7 @@ pub(crate) fn add_results<'a>(
         if entries.len() == range.limit {
             continue;
         }
-        entries.push(known(0, job_entry_from_text(&text(row, 0)?))?);
+        entries.push(known(0, job_entry_or_damaged(&text(row, 2)?, text(row, 0).ok().as_deref()))?);
         if get::<i64>(row, 1)? >= JobRange::BYTES_MAX as i64 {
             range.limit = entries.len();
         }

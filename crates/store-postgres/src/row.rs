@@ -11,7 +11,7 @@ use millpond_rules::row::{DedupKey, DedupRow, EnvironmentRow};
 use millpond_rules::time::Timestamp;
 use millpond_rules::topic::{RunRow, SecretRow, SegmentRow, TriggerRow};
 use millpond_rules::{LowWater, StoredOrder};
-use millpond_store::checksum::{MessageColumns, intact_chunk};
+use millpond_store::checksum::{MessageColumns, intact_chunk, record_or_damaged};
 use millpond_store::persisted::{
     JobColumns, LIVE_BYTES, answer_from_text, dead_reason_of, hold_of, live_from_bytes, queue_spec_from_text,
     role_of, state_code, state_of, trigger_spec_from_text,
@@ -388,7 +388,7 @@ pub(crate) fn low_water(row: &Row) -> Read<LowWater> {
     Ok(LowWater { order, after })
 }
 
-/// Decodes the column `value` of a record.
+/// Decodes the columns `value, key` of a record.
 pub(crate) fn record(row: &Row) -> Result<millpond_rules::record::Record, StoreError> {
-    known(0, millpond_store::persisted::record_from_text(&text(row, 0)?))
+    known(0, record_or_damaged(&text(row, 1)?, text(row, 0).ok().as_deref()))
 }

@@ -39,6 +39,7 @@ const STEPS: &[Step] = &[
     Step { name: "index_turns", sql: include_str!("../migrations/0017_index_turns.sql") },
     Step { name: "job_batches", sql: include_str!("../migrations/0018_job_batches.sql") },
     Step { name: "send_access", sql: include_str!("../migrations/0019_send_access.sql") },
+    Step { name: "entry_checksums", sql: include_str!("../migrations/0020_entry_checksums.sql") },
 ];
 
 /// The migrations that take long on a large schema. Each is committed alone, so that earlier locks do not block

@@ -274,7 +274,7 @@ fn columns(kind: RowKind) -> String {
         RowKind::Dedup => dedup_columns!("c").to_owned(),
         RowKind::Chunk => "sequence, number, data, checksum".to_owned(),
         RowKind::Upload => "sequence, chunks".to_owned(),
-        RowKind::Record => "value".to_owned(),
+        RowKind::Record => "value, key".to_owned(),
         RowKind::Delivery => {
             concat!(delivery_columns!("d"), ", t.sequence, ", row::content_columns!()).to_owned()
         }

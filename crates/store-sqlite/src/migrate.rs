@@ -45,6 +45,8 @@ const STEPS: &[Step] = &[
     Step::of("", ""),
     // No table changes, but an earlier version would ignore the commits in a redo log.
     Step::of("", ""),
+    // No table changes, but an earlier version cannot read a job entry that has a checksum.
+    Step::of("", ""),
     #[cfg(test)]
     tests::MOVE_ROWS_OUT,
     #[cfg(test)]

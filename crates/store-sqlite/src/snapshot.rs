@@ -233,7 +233,7 @@ fn page_sql(kind: RowKind, is_first: bool) -> String {
         RowKind::Chunk => "data, checksum, sequence, number".to_owned(),
         RowKind::Upload => "sequence, chunks".to_owned(),
         RowKind::Delivery => DELIVERY_COLUMNS.to_owned(),
-        RowKind::Record => "value".to_owned(),
+        RowKind::Record => "value, key".to_owned(),
     };
     // Tables are named after the kind of row that they hold.
     let table = match kind {

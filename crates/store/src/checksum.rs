@@ -1,8 +1,10 @@
-//! Checksums of stored messages and chunks, and what a store returns in place of damaged ones.
+//! Checksums of stored messages, chunks and job entries, and what a store returns in place of damaged ones.
 //!
 //! The checksum is CRC-32, which detects every flipped bit and every burst of up to 32 bits. It leaves out the
 //! sequence, so that a database can copy a row without reading it. These functions are part of the stored format.
 //! Rows that were written before checksums existed have none, and are accepted.
+
+mod record;
 
 use std::sync::{Arc, LazyLock};
 
@@ -11,6 +13,7 @@ use millpond_rules::ChangeSet;
 use millpond_rules::id::Sequence;
 use millpond_rules::queue::{ChunkRow, Data, DataKind, MessageContent, MessageRow};
 
+pub use self::record::{job_entry_or_damaged, record_or_damaged, with_checksum};
 use crate::persisted::{data_kind_code, data_kind_of};
 use crate::{StoreError, StoreErrorKind};
 

@@ -35,7 +35,8 @@
 //!   the claim. An open transaction holds it until it ends, and readers do not wait for it. A deleted claim
 //!   may be retained, and must be while any open transaction could still see the lease as held. A claim
 //!   that the owner releases is free as soon as that commit is durable.
-//! - **Damaged content is never returned.** A store on disk keeps a [`checksum`] with each message and chunk.
+//! - **Damaged content is never returned.** A store on disk keeps a [`checksum`] with each message and chunk, and
+//!   with the job entries that hold an application's values.
 //! - **Bytes round-trip exactly**, including those of names and keys.
 
 #![warn(missing_docs)]

@@ -20,7 +20,6 @@ pub use codes::{
 pub use job::{FormerRecord, JobColumns};
 pub use live::{LIVE_BYTES, live_from_bytes, live_to_bytes};
 pub use record::{
-    external_job_from_json, job_entry_from_text, job_range_to_text, record_from_text, record_key_to_text,
-    record_to_text,
+    external_job_from_json, job_range_to_text, record_from_text, record_key_to_text, record_to_text,
 };
 pub use spec::{queue_spec_from_text, queue_spec_to_text, trigger_spec_from_text, trigger_spec_to_text};

@@ -14,6 +14,7 @@ pub(crate) mod calls;
 mod cancellations;
 mod client;
 mod commands;
+pub(crate) mod damage;
 mod debounces;
 mod edits;
 mod entries;

@@ -166,6 +166,14 @@ pub fn run_damage(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<F
     simulate::<damage::World>(seed, trace, "damaged_messages")
 }
 
+/// Runs the simulation of damaged steps and signals for a seed.
+///
+/// # Errors
+/// The first check that fails.
+pub fn run_damaged_steps(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
+    simulate::<jobs::damage::World>(seed, trace, "damaged_steps")
+}
+
 /// Runs the simulation of repeated lease requests for a seed.
 ///
 /// # Errors

@@ -40,7 +40,14 @@ pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value>
     let source_output = item.source.as_ref().and_then(|source| source.output.as_ref());
     data["output"] = json!(item.output.as_ref().map(|output| show_output(output, &item)));
     data["source_output"] = json!(source_output.map(|output| show_output(output, &item)));
-    let steps = timeline::read_steps(&visit.api, &path).await?;
+    let steps = match timeline::read_steps(&visit.api, &path).await {
+        // The page must still open, since it offers the retry that discards them.
+        Err(error) if error.code == "storage_corrupt" => {
+            data["has_damaged_steps"] = true.into();
+            Vec::new()
+        }
+        steps => steps?,
+    };
     data["has_steps"] = (!steps.is_empty()).into();
     data["timeline"] = timeline::draw(&visit.api, &item, &steps, visit.query.get("steps") == "all").await;
     if status_of(&item) == "ready" {

@@ -35,6 +35,7 @@ use crate::apply::Step;
 use crate::id::Sequence;
 use crate::job::limits::{OUTPUT_BYTES_MAX, STEP_OVERHEAD_BYTES};
 use crate::job::{JobId, JobKey, JobOutcome, JobValue, Span};
+use crate::planted;
 
 /// The memory of a usual step without its result.
 pub(super) const STEP_BYTES: u64 = ENTRY_BYTES + STEP_OVERHEAD_BYTES;
@@ -116,15 +117,16 @@ impl Job {
 }
 
 impl Transaction<'_> {
-    /// Returns a journal's steps without their results.
+    /// Returns a journal's steps without their results. It leaves out damaged ones.
     fn steps_at(&mut self, place: &Place, numbers: Range<u32>) -> Step<Vec<StepView>> {
         let (mut steps, end) = (Vec::new(), place.steps().end());
         // A scan would need a read to learn that nothing lies between the steps that this server has just written.
         for number in numbers.clone() {
             let left = numbers.end - number;
-            let found = self.first(Included(&place.step(number)), &end, left as usize);
+            let key = place.step(number);
+            let found = self.first(Included(&key), &end, left as usize);
             let found = found.inspect_err(|_| self.charge.loaded += u64::from(left) * STEP_BYTES)?;
-            if let Some((_, JobValue::Step(row))) = found {
+            if let Some((_, JobValue::Step(row))) = found.filter(|(found, _)| *found == key) {
                 steps.push(StepView { number, row, result: None, long_replay: None });
             }
         }
@@ -148,7 +150,10 @@ impl Transaction<'_> {
     /// the clock goes back.
     fn current_steps(&mut self, job: &Job, numbers: Range<u32>) -> Step<Vec<StepView>> {
         let elapsed = self.core.elapsed_to(self.now);
-        let mut steps = self.steps_at(&Place::own(job), numbers)?;
+        let mut steps = self.steps_at(&Place::own(job), numbers.clone())?;
+        if steps.len() < numbers.len() {
+            self.note_damaged_journal(job);
+        }
         for step in steps.iter_mut().filter(|step| step.row.is_waiting()) {
             if let Some(deadline) = step.row.deadline.filter(|deadline| *deadline <= elapsed) {
                 step.edit().time_out(deadline);
@@ -158,9 +163,25 @@ impl Transaction<'_> {
         Ok(steps)
     }
 
-    fn with_result(&mut self, place: &Place, step: StepView) -> Step<StepView> {
-        let result = self.text(&place.result(step.number), step.row.result_bytes.into());
-        let long_replay = self.text(&place.replay(step.number), step.row.long_replay_bytes.into())?;
+    /// Returns a text of a job's journal for the response, and rejects the request if it is damaged.
+    fn journal_text(&mut self, job: &Job, key: &JobKey, bytes: u32) -> Step<Option<Arc<str>>> {
+        self.charge.returned += u64::from(bytes);
+        self.journal_text_to_copy(job, key, bytes)
+    }
+
+    /// As [`Self::journal_text`], for one that is only written again.
+    fn journal_text_to_copy(&mut self, job: &Job, key: &JobKey, bytes: u32) -> Step<Option<Arc<str>>> {
+        let text = self.text_to_copy(key, bytes.into())?;
+        if text.is_none() && bytes > 0 && !planted!(DamagedResultOmitted) {
+            return Err(self.reject_damaged(job));
+        }
+        Ok(text)
+    }
+
+    fn with_result(&mut self, job: &Job, step: StepView) -> Step<StepView> {
+        let place = Place::own(job);
+        let result = self.journal_text(job, &place.result(step.number), step.row.result_bytes);
+        let long_replay = self.journal_text(job, &place.replay(step.number), step.row.long_replay_bytes)?;
         Ok(StepView { result: result?, long_replay, ..step })
     }
 
@@ -212,9 +233,13 @@ impl Transaction<'_> {
         };
         let head = job.row.journal.as_deref().filter(|_| from == 0);
         let input_bytes = head.map_or(0, |journal| journal.input_bytes);
-        let input = self.text(&Place::own(&job).input(), input_bytes.into());
+        let input = self.journal_text(&job, &Place::own(&job).input(), input_bytes);
         let (mut page, mut bytes, mut next) = (Vec::new(), input_bytes as usize, None);
-        for step in self.steps_from(&job, from)? {
+        let listed = self.steps_from(&job, from)?;
+        if listed.len() < (from..job.journal_length()).len() {
+            return Err(self.reject_damaged(&job));
+        }
+        for step in listed {
             bytes += (step.row.result_bytes + step.row.long_replay_bytes) as usize;
             if bytes > OUTPUT_BYTES_MAX && !page.is_empty() {
                 next = Some(step.number);
@@ -222,7 +247,7 @@ impl Transaction<'_> {
             }
             page.push(step);
         }
-        let steps = self.each(page, |transaction, step| transaction.with_result(&Place::own(&job), step))?;
+        let steps = self.each(page, |transaction, step| transaction.with_result(&job, step))?;
         let linger = head.and_then(|journal| journal.linger);
         Ok(JobOutcome::Steps(Some(StepPage { steps, next, input: input?, linger })))
     }

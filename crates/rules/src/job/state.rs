@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::breaker::Streak;
+use crate::job::damage::DamagedJournals;
 use crate::job::declaration::{Declarers, LimitDeclarers, Standing};
 use crate::job::fetch::rate::named::turns::Turns;
 use crate::job::follow::line::Lines;
@@ -62,7 +63,9 @@ pub(crate) struct Jobs {
     pub(crate) undoing: Vec<LeaseRef>,
     /// The work of [`Task::Quarantine`].
     pub(crate) damaged: Vec<LeaseRef>,
-    /// The number of leases that [`Task::Quarantine`] has ended.
+    /// Its other work.
+    pub(crate) damaged_journals: DamagedJournals,
+    /// The number of leases and jobs that [`Task::Quarantine`] has ended.
     pub(crate) quarantined: u64,
     /// The work of [`Task::Sweep`].
     pub(crate) deleted_queues: BTreeSet<QueueNumber>,

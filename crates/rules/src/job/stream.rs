@@ -168,6 +168,10 @@ impl Transaction<'_> {
     fn write_items(&mut self, job: &Job, stream: &mut Stream, items: Vec<StreamItem>) -> Step<()> {
         let place = Place::own(job);
         let last = if stream.end.item > 0 { self.stream_page(job, stream.end.page)? } else { None };
+        if last.is_none() && stream.end.item > 0 {
+            // The last page is damaged. It stays, so that viewers get a gap in its place.
+            stream.end = stream.end.on_next_page();
+        }
         let mut page = last.map_or_else(|| StreamPage::after(stream.end), Arc::unwrap_or_clone);
         for item in items {
             stream.end = stream.end.after(&item);
@@ -185,6 +189,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
+    /// Returns `None` beyond the end of the stream, and for a damaged page.
     pub(super) fn stream_page(&mut self, job: &Job, number: u32) -> Step<Option<Arc<StreamPage>>> {
         let stream = job.row.stream.as_deref().filter(|stream| number < stream.pages());
         let stored = self.get_large(&Place::own(job).page(number), stream.map_or(0, Stream::page_bytes))?;

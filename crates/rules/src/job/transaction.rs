@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use self::charge::{Charge, ENTRY_BYTES, check_reservation};
 use self::range_cache::{RangeCache, RangeKey};
+use super::damage::DamagedJournals;
 use super::fetch::rate::named::LimitNumber;
 use super::fetch::rate::named::turns::Turn;
 use super::settle::dead_letters::Arrivals;
@@ -216,6 +217,7 @@ pub(crate) struct Transaction<'a> {
     pub(super) arrivals: BTreeMap<(QueueNumber, Timestamp), Option<Arrivals>>,
     pub(super) charge: Charge,
     pub(super) turn: Turn,
+    pub(super) damaged_journals: DamagedJournals,
     /// Whether [`Self::each_or_split`] has begun.
     pub(super) is_within_item: bool,
     needs: Vec<RowKey>,
@@ -235,6 +237,7 @@ impl<'a> Transaction<'a> {
             arrivals,
             charge,
             turn: Turn::default(),
+            damaged_journals: DamagedJournals::new(),
             is_within_item: false,
             needs,
             claims,

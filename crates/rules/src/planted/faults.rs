@@ -245,6 +245,10 @@ pub enum PlantedFault {
     OpenBreakerUsesRetry,
     /// A failed try of a step counts although a breaker is open.
     OpenBreakerUsesStepTry,
+    /// A job with a damaged step does not fail.
+    DamagedJobRunsOn,
+    /// A step is returned without its damaged result.
+    DamagedResultOmitted,
 }
 
 impl PlantedFault {
@@ -390,6 +394,9 @@ impl PlantedFault {
         Self::SuspensionFreesKey,
         Self::TimeoutSurvivesRetry,
     ];
+
+    /// The faults that appear only in the simulation of damaged steps. They are not in [`Self::ALL`].
+    pub const DAMAGE: [Self; 2] = [Self::DamagedJobRunsOn, Self::DamagedResultOmitted];
 
     /// The faults that appear only in the simulation of streams. They are not in [`Self::ALL`].
     pub const STREAMS: [Self; 8] = [

@@ -31,6 +31,10 @@ impl Core {
     }
 
     pub(crate) fn run_quarantine(&mut self, stamp: &Stamp) -> Result<(), Stop> {
+        if !self.jobs.damaged_journals.is_empty() {
+            self.fail_damaged_journals(stamp)?;
+            return Err(Stop::Yield);
+        }
         let missing = self.missing_leases(self.jobs.damaged.iter());
         if !missing.is_empty() {
             return Err(Stop::Needs(missing));
@@ -56,7 +60,8 @@ impl Core {
                 self.quarantine_message(row, name, stamp);
             }
         }
-        if self.jobs.damaged.is_empty() { Ok(()) } else { Err(Stop::Yield) }
+        let is_done = self.jobs.damaged.is_empty() && self.jobs.damaged_journals.is_empty();
+        if is_done { Ok(()) } else { Err(Stop::Yield) }
     }
 
     fn quarantine_message(&mut self, mut row: DeliveryRow, queue: Box<str>, stamp: &Stamp) {

@@ -35,7 +35,7 @@ pub(crate) enum Task {
     History,
     /// The ends of a named limit's holds, and the starts that leave its windows.
     Limit(LimitNumber),
-    /// Leases of messages whose stored content is damaged.
+    /// Leases of messages whose stored content is damaged, and jobs whose journal is.
     Quarantine,
     /// The ends of a queue's holds, and the starts that leave the windows of its rate limits.
     Rates(QueueNumber),

@@ -7,9 +7,10 @@
 use std::sync::Arc;
 
 use millpond_rules::id::MessageId;
+use millpond_rules::job::JobValue;
 use millpond_rules::outcome::Rejection;
 use millpond_rules::queue::{LeaseRef, MessageContent};
-use millpond_rules::{Command, Outcome};
+use millpond_rules::{Command, Outcome, Rows};
 use millpond_store::checksum::is_damaged;
 
 use super::Environment;
@@ -53,6 +54,14 @@ impl Environment {
         }
         self.core.quarantine(withheld.iter().copied());
         withheld
+    }
+}
+
+/// Logs the damaged job entries of a read. The core decides what becomes of their jobs.
+pub(super) fn report_entries(rows: &Rows) {
+    let entries = rows.jobs.iter().flat_map(|(_, found)| found);
+    for entry in entries.filter(|entry| matches!(entry.value, JobValue::Damaged)) {
+        tracing::error!(target: LOG_TARGET, entry = &*entry.key.0, "stored data of a job is damaged; run `millpond check`");
     }
 }
 

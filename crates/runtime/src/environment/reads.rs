@@ -9,6 +9,7 @@ use millpond_rules::queue::MessageContent;
 use millpond_rules::{Claim, Page, RowKey, Rows, ScanTicket, Stamp};
 
 use crate::contents::Contents;
+use crate::environment::damage::report_entries;
 use crate::environment::responses::Held;
 use crate::environment::{Action, Environment, ReadId, SWEEP_EVERY_ROUNDS};
 
@@ -142,6 +143,7 @@ impl Environment {
         if rows.claims.iter().any(|(_, claim)| *claim == Claim::Settled) {
             self.wake_external();
         }
+        report_entries(&rows);
         self.core.absorb_rows(rows);
         match read.task_read {
             Some(task_read) => self.core.read_finished(task_read),

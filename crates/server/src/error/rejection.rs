@@ -43,6 +43,7 @@ impl From<Rejection> for ApiError {
             R::JobBatchClosed(id, state) => of_state(batch_closed(id, state)),
             R::JobBatchNotFound(id) => missing(ErrorCode::JobNotFound, "batch", id),
             R::JobConflict(id, refusal) => job_conflict(id, refusal),
+            R::JobDamaged(id) => job_damaged(id),
             R::JobStale(id) => stale(format!("job {id} is no longer in that attempt")),
             R::LeaseStale { stale } => {
                 Self::lease_stale(&stale.iter().map(|lease| lease.message.to_string()).collect::<Vec<_>>())
@@ -272,6 +273,13 @@ fn event_conflict(index: usize) -> ApiError {
     let detail =
         format!("{field} has the source and id of an earlier event, but another type, subject or data");
     ApiError::new(ErrorCode::EventConflict, detail).about(&field)
+}
+
+fn job_damaged(id: JobId) -> ApiError {
+    let detail = format!(
+        "a stored step or signal of job {id} is damaged, so the job cannot continue; retry it with discard_steps to start over"
+    );
+    ApiError::new(ErrorCode::StorageCorrupt, detail)
 }
 
 fn fetch_repeated(number: u64) -> ApiError {

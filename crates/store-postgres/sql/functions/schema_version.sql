@@ -1,4 +1,4 @@
 -- Returns the number of the last migration. A schema-only copy keeps this, but not the rows of `migration`.
 create or replace function schema_version() returns integer
 language sql immutable
-return 19;
+return 20;

@@ -2,8 +2,9 @@
 
 use millpond_rules::ChangeSet;
 use millpond_rules::record::Record;
+use millpond_store::checksum::with_checksum;
 use millpond_store::persisted::{
-    live_to_bytes, queue_spec_to_text, record_key_to_text, record_to_text, role_columns, trigger_spec_to_text,
+    live_to_bytes, queue_spec_to_text, record_key_to_text, role_columns, trigger_spec_to_text,
 };
 
 use crate::keyed::{delete_keyed, put_newest};
@@ -267,7 +268,7 @@ pub(super) fn put_records(steps: &mut Steps, environment: i32, changes: &ChangeS
     };
     for rows in by_statement(&changes.records_put, bytes) {
         let keys = column(rows, |record| text_of(&record_key_to_text(&record.key())));
-        step!(steps, PUT_RECORDS, environment, keys, column(rows, |record| text_of(&record_to_text(record))));
+        step!(steps, PUT_RECORDS, environment, keys, column(rows, |record| text_of(&with_checksum(record))));
     }
 }
 

@@ -103,12 +103,6 @@ pub fn record_from_text(text: &str) -> Option<Record> {
     })
 }
 
-/// Decodes a record that must be a job entry.
-#[must_use]
-pub fn job_entry_from_text(text: &str) -> Option<JobEntry> {
-    if let Record::Job(entry) = record_from_text(text)? { Some(entry) } else { None }
-}
-
 /// Decodes a job command of the SQL intake.
 #[must_use]
 pub fn external_job_from_json(json: &[u8]) -> Option<millpond_rules::job::ExternalJob> {
@@ -143,6 +137,7 @@ enum StoredValue<'a> {
     Call(Box<Cow<'a, CallRow>>),
     Child(Cow<'a, ChildRow>),
     Count(u64),
+    Damaged,
     Edge(QueueNumber, JobId),
     Forward(JobIdentity),
     Group(GroupCounts),
@@ -163,6 +158,7 @@ impl<'a> StoredValue<'a> {
             JobValue::Call(row) => Self::Call(Box::new(Cow::Borrowed(row))),
             JobValue::Child(row) => Self::Child(Cow::Borrowed(row)),
             JobValue::Count(count) => Self::Count(*count),
+            JobValue::Damaged => Self::Damaged,
             JobValue::Edge(queue, id) => Self::Edge(*queue, *id),
             JobValue::Forward(job) => Self::Forward(*job),
             JobValue::Group(counts) => Self::Group(*counts),
@@ -185,6 +181,7 @@ impl From<StoredValue<'_>> for JobValue {
             StoredValue::Call(row) => Self::Call(Arc::new(row.into_owned())),
             StoredValue::Child(row) => Self::Child(Arc::new(row.into_owned())),
             StoredValue::Count(count) => Self::Count(count),
+            StoredValue::Damaged => Self::Damaged,
             StoredValue::Edge(queue, id) => Self::Edge(queue, id),
             StoredValue::Forward(job) => Self::Forward(job),
             StoredValue::Group(counts) => Self::Group(counts),

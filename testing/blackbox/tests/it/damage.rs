@@ -1,5 +1,7 @@
 //! Payloads that are altered on disk are never delivered, on either store, and `millpond check` names them.
 
+mod entries;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Output;

@@ -143,8 +143,9 @@ impl Transaction<'_> {
             bytes <= PAGE_BYTES
         });
         let members = self.each(fitting, |transaction, job| {
-            let output = transaction.text(&job.entry("output"), job.row.output_bytes)?;
-            Ok(FlowMember { output, ..transaction.member(job) })
+            let mut job = job.clone();
+            let output = transaction.output_of(&mut job)?;
+            Ok(FlowMember { output, ..transaction.member(&job) })
         })?;
         let has_more = members.len() < jobs.len();
         Ok(JobOutcome::Members(Members { jobs: members, has_more, deleted_outputs }))

@@ -6,7 +6,7 @@ use crate::apply::Step;
 use crate::job::limits::CHUNK_OVERHEAD_BYTES;
 use crate::job::stream::{Offset, digest};
 use crate::job::transaction::{Job, Tally, Transaction};
-use crate::job::{JobReport, JobState};
+use crate::job::{GapReason, JobReport, JobState, StreamItem};
 use crate::planted;
 use crate::queue::DeliveryState;
 use crate::stamp::mix;
@@ -26,6 +26,10 @@ impl JobReport {
 impl Job {
     fn stream_end(&self) -> Offset {
         self.row.stream.as_ref().map(|stream| stream.end).unwrap_or_default()
+    }
+
+    fn stream_pages(&self) -> u32 {
+        self.row.stream.as_ref().map_or(0, |stream| stream.pages())
     }
 
     fn shows_progress(&self) -> bool {
@@ -166,18 +170,18 @@ impl Viewer {
         Ok(())
     }
 
-    /// Returns whether the stream begins with the items that the viewer has had.
+    /// Returns whether the stream begins with the items that the viewer has had. A damaged page is assumed to.
     fn is_in_stream(&self, transaction: &mut Transaction<'_>) -> Step<bool> {
         let offset = self.cursor.offset;
         if offset == Offset::default() || !self.is_behind() {
             return Ok(true);
         }
-        let page = transaction.stream_page(&self.job, offset.page)?;
-        Ok(page.is_some_and(|page| {
-            page.start == offset
-                || page.entries().any(|(_, after)| after == offset)
-                || planted!(ForeignCursorAccepted)
-        }))
+        let Some(page) = transaction.stream_page(&self.job, offset.page)? else {
+            return Ok(offset.page < self.job.stream_pages());
+        };
+        Ok(page.start == offset
+            || page.entries().any(|(_, after)| after == offset)
+            || planted!(ForeignCursorAccepted))
     }
 
     fn add_items(&mut self, transaction: &mut Transaction<'_>, share: u64) -> Step<()> {
@@ -190,8 +194,12 @@ impl Viewer {
         let numbers = (from.page..stream.pages()).take(share.div_ceil(stream.page_bytes()) as usize + 1);
         let pages =
             transaction.each(numbers, |transaction, number| transaction.stream_page(&self.job, number))?;
+        if let Some(None) = pages.first() {
+            return self.skip_damaged_pages(transaction);
+        }
         let until = transaction.charge.returned + share;
-        for (item, after) in pages.iter().flatten().flat_map(|page| page.entries()).skip(from.item as usize) {
+        let intact = pages.iter().map_while(Option::as_ref);
+        for (item, after) in intact.flat_map(|page| page.entries()).skip(from.item as usize) {
             // An event also has its cursor.
             transaction.charge.returned += item.size_bytes() + CHUNK_OVERHEAD_BYTES;
             self.cursor.offset = after;
@@ -203,11 +211,20 @@ impl Viewer {
         Ok(())
     }
 
+    /// Adds a gap that reaches from the cursor's page to the next intact one.
+    fn skip_damaged_pages(&mut self, transaction: &mut Transaction<'_>) -> Step<()> {
+        let mut later = self.cursor.offset.page + 1..self.job.stream_pages();
+        let intact = later.find_map(|number| transaction.stream_page(&self.job, number).transpose());
+        self.cursor.offset = intact.transpose()?.map_or(self.job.stream_end(), |page| page.start);
+        self.add(JobEvent::Item(StreamItem::Gap { source: 0, reason: GapReason::Dropped }));
+        Ok(())
+    }
+
     /// Adds the events that follow the items: the result, or else the state and position.
     fn add_end(&mut self, transaction: &mut Transaction<'_>, lines: &Lines) -> Step<()> {
         let state = self.job.state();
         if state > JobState::Active {
-            let output = transaction.text(&self.job.entry("output"), self.job.row.output_bytes)?;
+            let output = transaction.output_of(&mut self.job)?;
             self.cursor.state = self.job.state_digest();
             self.add(JobEvent::Result { state, output, output_error: self.job.row.output_error.clone() });
             return Ok(());

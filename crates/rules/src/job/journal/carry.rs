@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::{Journal, Place, StepKind, StepView};
 use crate::apply::Step;
-use crate::job::JobValue;
 use crate::job::transaction::{Job, Transaction};
+use crate::job::{JobKey, JobValue};
 
 impl Transaction<'_> {
     /// Copies a failed job's journal to its dead letter, which can outlive it.
@@ -43,32 +43,47 @@ impl Transaction<'_> {
     }
 
     fn copy_journal(&mut self, journal: &Journal, from: &Place, to: &Place) -> Step<Box<Journal>> {
-        let input = self.text_to_copy(&from.input(), journal.input_bytes.into());
+        let input = self.copy_text(&from.input(), to.input(), journal.input_bytes);
         let steps = self.steps_at(from, 0..journal.length)?;
         self.hold_calls(&steps)?;
-        for step in self.load_results(from, steps)? {
-            self.put_step(to, &step);
+        let mut intact = steps.iter().map(|step| step.number).peekable();
+        for damaged in (0..journal.length).filter(|number| intact.next_if_eq(number).is_none()) {
+            self.put(to.step(damaged), Some(JobValue::Damaged));
         }
-        if let Some(input) = input? {
-            self.put(to.input(), Some(JobValue::Text(input)));
-        }
-        Ok(Box::new(Journal { suspension: None, indexed: 0, ..journal.clone() }))
+        self.each(&steps, |transaction, step| {
+            let (number, row) = (step.number, &step.row);
+            transaction.put_step(to, step);
+            let result = transaction.copy_text(&from.result(number), to.result(number), row.result_bytes);
+            transaction.copy_text(&from.replay(number), to.replay(number), row.long_replay_bytes).and(result)
+        })?;
+        input.map(|()| Box::new(Journal { suspension: None, indexed: 0, ..journal.clone() }))
     }
 
-    fn load_results(&mut self, place: &Place, steps: Vec<StepView>) -> Step<Vec<StepView>> {
-        self.each(steps, |transaction, step| {
-            let result = transaction.text_to_copy(&place.result(step.number), step.row.result_bytes.into());
-            let long_replay =
-                transaction.text_to_copy(&place.replay(step.number), step.row.long_replay_bytes.into())?;
-            Ok(StepView { result: result?, long_replay, ..step })
-        })
+    /// Copies a text of this size. The copy of a damaged one is damaged too.
+    fn copy_text(&mut self, from: &JobKey, to: JobKey, bytes: u32) -> Step<()> {
+        if bytes > 0 {
+            let text = self.text_to_copy(from, bytes.into())?;
+            self.put(to, Some(text.map_or(JobValue::Damaged, JobValue::Text)));
+        }
+        Ok(())
     }
 
-    /// Makes a queued job start over. It keeps the signals that no wait has taken.
+    /// Returns these signals with their data, except those whose data is damaged.
+    fn load_signals(&mut self, place: &Place, signals: Vec<StepView>) -> Step<Vec<StepView>> {
+        let mut signals = self.each(signals, |transaction, step| {
+            let result =
+                transaction.text_to_copy(&place.result(step.number), step.row.result_bytes.into())?;
+            Ok(StepView { result, ..step })
+        })?;
+        signals.retain(|step| step.result.is_some() || step.row.result_bytes == 0);
+        Ok(signals)
+    }
+
+    /// Makes a queued job start over. It keeps the intact signals that no wait has taken.
     pub(in crate::job) fn discard_steps(&mut self, job: &Job) -> Step<()> {
         let (place, mut steps) = (Place::own(job), self.steps_of(job)?);
         steps.retain(|step| step.row.kind == StepKind::Signal && step.row.is_pending());
-        let signals = self.load_results(&place, steps)?;
+        let signals = self.load_signals(&place, steps)?;
         let mut next = job.clone();
         self.end_suspension(&mut next);
         let old = std::mem::take(next.journal_mut());

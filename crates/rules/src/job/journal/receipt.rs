@@ -8,7 +8,9 @@ use crate::planted;
 
 impl Transaction<'_> {
     pub(super) fn address_step(&mut self, job: &Job, number: u32, new: &NewStep) -> Step<StepStored> {
-        let Some(step) = self.step_of(job, number)?.filter(|step| step.row.name == new.name) else {
+        let step = self.step_of(job, number)?;
+        self.check_no_damage(job)?;
+        let Some(step) = step.filter(|step| step.row.name == new.name) else {
             return Ok(StepStored::Refused(format!(
                 "the job has no step {:?} with number {number}",
                 new.name
@@ -34,7 +36,7 @@ impl Transaction<'_> {
         if let Some(reason) = next.journal_mut().limit_passed_by(&step.row, Some(&old.row)) {
             return Ok(new.refused(&reason));
         }
-        let result = self.text(&Place::own(job).result(step.number), step.row.result_bytes.into())?;
+        let result = self.journal_text(job, &Place::own(job).result(step.number), step.row.result_bytes)?;
         self.rewrite(&mut next, &old.row, &step);
         self.replace(job, &next)?;
         Ok(StepStored::Stored(StepView { result, long_replay: None, ..step }, None))
@@ -74,7 +76,7 @@ impl Transaction<'_> {
         let elapsed = self.core.elapsed_to(self.now);
         let passed = row.timed_out_at.or(row.deadline.filter(|deadline| *deadline <= elapsed));
         let signal = signal.filter(|signal| passed.is_none_or(|deadline| signal.row.started_at < deadline));
-        let signal = signal.map(|signal| self.with_result(&place, signal)).transpose()?;
+        let signal = signal.map(|signal| self.with_result(job, signal)).transpose()?;
         let mut next = job.clone();
         self.rewrite(&mut next, cancelled, &step);
         step.long_replay = None;

@@ -88,6 +88,7 @@ impl Transaction<'_> {
         let repeat = new.idempotency_key.as_deref().map(Wanted::Keyed);
         let wanted = [repeat, Some(Wanted::LastSignal), Some(Wanted::FirstPending(StepKind::Wait))];
         let steps = self.candidate_steps(&job, &new.name, &wanted)?;
+        self.check_no_damage(&job)?;
         let earlier = || steps.iter().map(|step| &step.row).filter(|row| row.is(StepKind::Signal, &new.name));
         // The first send may have let the job finish, so a repeat is recognised before that is an error.
         if new.idempotency_key.is_some() && earlier().any(|row| row.idempotency_key == new.idempotency_key) {
@@ -186,7 +187,7 @@ impl Transaction<'_> {
     /// Takes a wait's signal back, and gives it to the next wait if there is one. The caller writes `wait`.
     pub(super) fn return_signal(&mut self, job: &Job, wait: &mut StepView) -> Step<()> {
         let place = Place::own(job);
-        let data = self.text_to_copy(&place.result(wait.number), wait.row.result_bytes.into());
+        let data = self.journal_text_to_copy(job, &place.result(wait.number), wait.row.result_bytes);
         let others = self.candidate_steps(job, &wait.row.name, &[Some(Wanted::FirstPending(StepKind::Wait))]);
         let Some(mut signal) = self.signal_of(job, &wait.row)? else { return Ok(()) };
         let next_wait = first_pending_wait(others?, &wait.row.name);

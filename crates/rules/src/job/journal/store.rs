@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::index::Wanted;
 use super::{AfterFailure, Place, StepKind, StepRow, StepState, StepView};
-use crate::apply::Step;
+use crate::apply::{Step, Stop};
 use crate::id::LeaseGeneration;
 use crate::job::limits::{NAME_BYTES_MAX, PAGE_BYTES, SPAN_MAX, STEPS_LOADED_BYTES_MAX};
 use crate::job::request::check::{check_count, check_span, check_text};
@@ -168,7 +168,12 @@ impl Transaction<'_> {
             }
             StepAction::Fail { .. } | StepAction::Store => self.store_by_name(&job, new),
             StepAction::Input => self.store_input(&job, new),
-        }?;
+        };
+        // The job is about to fail, which must not keep the steps of other jobs from being stored.
+        if let Err(Stop::Rejected(Rejection::JobDamaged(_))) = stored {
+            return Ok(StepStored::Stale);
+        }
+        let stored = stored?;
         // The quota does not apply: the step has had its effect, and only jobs that finish can free room.
         if self.core.space_exhausted && matches!(stored, StepStored::InputStored | StepStored::Stored(..)) {
             return Err(Rejection::StorageFull.into());
@@ -178,7 +183,7 @@ impl Transaction<'_> {
 
     pub(super) fn found(&mut self, job: &Job, step: StepView) -> Step<StepStored> {
         let retry_limit = job.limit_renewed_by(&step.row);
-        Ok(StepStored::Found(self.with_result(&Place::own(job), step)?, retry_limit))
+        Ok(StepStored::Found(self.with_result(job, step)?, retry_limit))
     }
 
     /// Returns whether a step of an active job had succeeded before its current run.
@@ -197,6 +202,7 @@ impl Transaction<'_> {
         let early_signal = (new.kind == StepKind::Wait).then_some(Wanted::FirstPending(StepKind::Signal));
         let wanted = [Some(Wanted::Occurrence(new.kind, new.occurrence)), early_signal];
         let (place, steps) = (Place::own(job), self.candidate_steps(job, &new.name, &wanted)?);
+        self.check_no_damage(job)?;
         let stored = steps
             .iter()
             .find(|step| step.row.is(new.kind, &new.name) && step.row.occurrence == new.occurrence);
@@ -226,7 +232,7 @@ impl Transaction<'_> {
                 _ => self.reopen_wait(job, &old.row, step, signal),
             };
         }
-        let signal = signal.map(|signal| self.with_result(&place, signal)).transpose()?;
+        let signal = signal.map(|signal| self.with_result(job, signal)).transpose()?;
         if new.kind == StepKind::Run && new.action == StepAction::Store {
             self.count_step_success(job, &row);
         }

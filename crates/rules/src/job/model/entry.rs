@@ -251,6 +251,8 @@ pub enum JobValue {
     Child(Arc<ChildRow>),
     /// A count above zero.
     Count(u64),
+    /// What a store returns for an entry that fails its checksum, and what is stored as a copy of that.
+    Damaged,
     /// The other job of a dependency, or with [`QueueNumber::NONE`] a batch.
     Edge(QueueNumber, JobId),
     /// The job that does the work of a merged send or a deleted job.
@@ -307,7 +309,12 @@ impl JobValue {
             Self::Batch(row) => size_of::<JobBatchRow>() + 768 + 24 * row.pending.len(),
             Self::Call(call) => call.held_bytes(),
             Self::Child(child) => child.held_bytes(),
-            Self::Count(_) | Self::Edge(..) | Self::Forward(_) | Self::Group(_) | Self::Ref(_) => 0,
+            Self::Count(_)
+            | Self::Damaged
+            | Self::Edge(..)
+            | Self::Forward(_)
+            | Self::Group(_)
+            | Self::Ref(_) => 0,
             Self::History(attempts) => {
                 let text = |own: &Attempt| {
                     own.queue.len()

@@ -122,11 +122,13 @@ impl Core {
             transaction.write_calls().map(|()| value)
         });
         let charge = transaction.charge;
+        let damaged = std::mem::take(&mut transaction.damaged_journals);
         let finished = transaction.finish();
         if let Err(Stop::Needs(_)) = finished {
             self.tasks.memory.acquire(charge.peak())?;
         }
         let writes = finished?;
+        self.quarantine_journals(damaged);
         let value = result?;
         self.tasks.memory.acquire(charge.kept())?;
         self.tasks.memory.spend(charge.kept());

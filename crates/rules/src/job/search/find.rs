@@ -31,13 +31,10 @@ impl Job {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn view(&mut self, job: Job, outputs: bool) -> Step<JobView> {
-        let source_bytes = job.row.source.as_ref().map_or(0, |source| source.output_bytes);
-        let mut text = |kind, bytes, is_wanted| {
-            if is_wanted && bytes > 0 { self.text(&job.entry(kind), bytes) } else { Ok(None) }
-        };
-        let output = text("output", job.row.output_bytes, outputs);
-        let source_output = text("source", source_bytes, outputs || job.is_handling_failure());
+    pub(crate) fn view(&mut self, mut job: Job, outputs: bool) -> Step<JobView> {
+        let output = if outputs && job.row.output_bytes > 0 { self.output_of(&mut job) } else { Ok(None) };
+        let has_source_output = outputs || job.is_handling_failure();
+        let source_output = if has_source_output { self.source_output_of(&mut job) } else { Ok(None) };
         self.charge.attached += job.delivery.size_bytes + job.row.held_bytes();
         self.charge.returned += if outputs { job.row.report_bytes.into() } else { 0 };
         let report = if outputs { self.report_of(&job)? } else { None };

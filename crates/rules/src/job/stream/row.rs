@@ -181,7 +181,7 @@ impl StreamItem {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GapReason {
-    /// The worker's buffer or the disk was full.
+    /// The worker's buffer or the disk was full, or their page is damaged.
     Dropped,
     /// The stream was full.
     Limit,

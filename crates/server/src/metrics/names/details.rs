@@ -88,7 +88,7 @@ pub(crate) const JOB_QUEUE_BREAKERS: Family = family(
 pub(crate) const DAMAGED: Family = family(
     "millpond_environment_messages_damaged_total",
     Counter,
-    "Deliveries withheld because the stored payload is damaged, since the environment was opened.",
+    "Deliveries withheld because a stored payload or step is damaged, since the environment was opened.",
 );
 pub(crate) const DETAILS_LEFT_OUT: Family = family(
     "millpond_metrics_details_left_out",

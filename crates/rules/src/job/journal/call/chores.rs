@@ -4,10 +4,12 @@
 use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 
+use super::list::Found;
 use super::outcomes::positions_in;
 use super::{CallPhase, CallRow, ChildRow, ChildState, numbers_after, outcome_key};
 use crate::apply::{Step, Stop};
 use crate::id::{QueueNumber, Sequence};
+use crate::job::due::DAMAGED;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobKey, JobValue, Span};
 use crate::record::RecordKey;
@@ -48,6 +50,7 @@ impl Core {
             let share = transaction.core.step_jobs() / due.len().max(1);
             transaction.each_that_fits(&due, |transaction, (subject, value)| match value {
                 JobValue::Child(outcome) => transaction.hand_out(*subject, outcome, share),
+                JobValue::Damaged => transaction.continue_damaged(*subject, share),
                 _ => transaction.continue_call(*subject, share),
             })?;
             Ok((!due.is_empty(), next))
@@ -147,6 +150,22 @@ impl Transaction<'_> {
         Ok(())
     }
 
+    /// Only the chore of a wait list has a value that matters. Its positions then fail, or they would wait for ever.
+    fn continue_damaged(&mut self, subject: Sequence, most: usize) -> Step<()> {
+        if self.stored_call(subject)?.is_some() {
+            return self.continue_call(subject, most);
+        }
+        let failure = ChildRow {
+            state: ChildState::Failed,
+            existing: true,
+            started_at: self.now,
+            ended_at: Some(self.now),
+            output: Some(DAMAGED.into()),
+            ..ChildRow::default()
+        };
+        self.hand_out(subject, &failure, most)
+    }
+
     /// A timeout needs nothing more than the write of its call.
     fn continue_call(&mut self, id: Sequence, most: usize) -> Step<()> {
         let Some(call) = self.stored_call(id)? else { return Ok(()) };
@@ -169,7 +188,8 @@ impl Transaction<'_> {
     /// Returns the position at which the pass continues.
     fn pass_children(&mut self, call: &CallRow, from: u32, most: usize) -> Step<Option<u32>> {
         let id = call.progress.id;
-        let (pending, next) = self.find_outcomes(call, from, &[ChildState::Pending], most, most)?;
+        let Found { outcomes: pending, next, .. } =
+            self.find_outcomes(call, from, &[ChildState::Pending], most, most)?;
         let done = self.each_that_fits(&pending, |transaction, (index, outcome)| {
             let job = transaction.awaited_job(outcome)?;
             match job.filter(|job| outcome.existing || job.row.is_child_at(id, *index)) {

@@ -13,6 +13,15 @@ use crate::job::{JobId, JobKey, JobOutcome, StepKind};
 /// Outcomes with their positions, in order.
 type Outcomes = Vec<(u32, Arc<ChildRow>)>;
 
+/// The result of a search among a call's outcomes.
+pub(super) struct Found {
+    pub(super) outcomes: Outcomes,
+    /// The position at which the search continues.
+    pub(super) next: Option<u32>,
+    /// Whether it has passed over a damaged outcome.
+    has_damage: bool,
+}
+
 /// Arguments of [`crate::JobCommand::Children`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ChildQuery {
@@ -54,19 +63,26 @@ pub struct CallLink {
 impl Transaction<'_> {
     pub(in crate::job) fn list_children(&mut self, name: &str, query: &ChildQuery) -> Step<JobOutcome> {
         check_count("page_size", query.limit)?;
-        let job = self.load_id(self.core.job_queue(name)?, query.id)?;
-        let step = job.map_or(Ok(None), |job| self.step_of(&job, query.number))?;
+        let Some(job) = self.load_id(self.core.job_queue(name)?, query.id)? else {
+            return Ok(JobOutcome::Children(None));
+        };
+        let step = self.step_of(&job, query.number)?;
+        self.check_no_damage(&job)?;
         let id = step.and_then(|step| Some(step.row.call.as_ref()?.id));
         let Some(call) = id.map_or(Ok(None), |id| self.stored_call(id))? else {
             return Ok(JobOutcome::Children(None));
         };
         let examined = if query.states.is_empty() { query.limit } else { OUTCOMES_EXAMINED_MAX };
-        let (children, next) = self.find_outcomes(&call, query.from, &query.states, query.limit, examined)?;
+        let Found { outcomes: children, next, has_damage } =
+            self.find_outcomes(&call, query.from, &query.states, query.limit, examined)?;
+        if has_damage {
+            return Err(self.reject_damaged(&job));
+        }
         self.charge.returned += children.iter().map(|(_, child)| child.output_bytes()).sum::<u64>();
         Ok(JobOutcome::Children(Some(ChildPage { children, next })))
     }
 
-    /// Returns a page of the outcomes in some states, or in any, and the position at which the next page starts.
+    /// Returns a page of the outcomes in some states, or in any.
     pub(super) fn find_outcomes(
         &mut self,
         call: &CallRow,
@@ -74,15 +90,17 @@ impl Transaction<'_> {
         states: &[ChildState],
         limit: usize,
         examined_max: usize,
-    ) -> Step<(Outcomes, Option<u32>)> {
+    ) -> Step<Found> {
         let candidate = |from: u32| match states {
             [] => (from < call.progress.stored).then_some(from),
             _ => states.iter().filter_map(|state| call.next_candidate(from, *state)).min(),
         };
         let (mut found, mut bytes, mut next) = (Vec::new(), 0, candidate(from));
+        let mut has_damage = false;
         for left in (1..=examined_max).rev() {
             let Some(index) = next else { break };
             let outcome = self.outcome(call.progress.id, index, left.min(JOBS_MAX))?;
+            has_damage |= outcome.is_none();
             if let Some(outcome) =
                 outcome.filter(|outcome| states.is_empty() || states.contains(&outcome.state))
             {
@@ -94,7 +112,7 @@ impl Transaction<'_> {
                 break;
             }
         }
-        Ok((found, next))
+        Ok(Found { outcomes: found, next, has_damage })
     }
 
     /// Follows the first pending child of each call for which a job and its descendants are suspended.
@@ -137,7 +155,7 @@ impl Transaction<'_> {
     fn first_pending_child(&mut self, call: &CallRow) -> Step<Option<Job>> {
         let mut from = 0;
         loop {
-            let (mut found, next) =
+            let Found { outcomes: mut found, next, .. } =
                 self.find_outcomes(call, from, &[ChildState::Pending], 1, OUTCOMES_EXAMINED_MAX)?;
             match (found.pop(), next) {
                 (Some((_, outcome)), _) => return self.awaited_job(&outcome),

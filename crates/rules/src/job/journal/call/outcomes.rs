@@ -35,9 +35,11 @@ impl Job {
 }
 
 impl Transaction<'_> {
-    /// Returns the outcome at a position that has one. A miss reads `ahead` positions.
+    /// Returns the outcome at a position that has one, unless it is damaged. A miss reads `ahead` positions.
     pub(super) fn outcome(&mut self, id: Sequence, index: u32, ahead: usize) -> Step<Option<Arc<ChildRow>>> {
-        let found = self.first(Included(&outcome_key(id, index)), &outcomes_of(id).end(), ahead)?;
+        let key = outcome_key(id, index);
+        let found = self.first(Included(&key), &outcomes_of(id).end(), ahead)?;
+        let found = found.filter(|(found, _)| *found == key);
         Ok(if let Some((_, JobValue::Child(child))) = found { Some(child) } else { None })
     }
 
@@ -91,10 +93,11 @@ impl Transaction<'_> {
             JobState::Failed => ChildState::Failed,
             _ => ChildState::Cancelled,
         };
-        let output = self.text_to_copy(&job.entry("output"), job.row.output_bytes)?;
+        let mut job = job.clone();
+        let output = self.output_to_copy(&mut job)?;
         Ok(ChildRow {
             ended_at: Some(job.delivery.due_at),
-            ..self.final_outcome(job, state, output.as_deref())
+            ..self.final_outcome(&job, state, output.as_deref())
         })
     }
 

@@ -109,6 +109,7 @@ impl Transaction<'_> {
     fn store_call(&mut self, parent: &Job, new: &NewCall) -> Step<OrRefusal<StepStored>> {
         let wanted = [Some(Wanted::Occurrence(StepKind::Call, new.occurrence))];
         let mut steps = self.candidate_steps(parent, &new.name, &wanted)?.into_iter();
+        self.check_no_damage(parent)?;
         let stored = steps
             .find(|step| step.row.is(StepKind::Call, &new.name) && step.row.occurrence == new.occurrence);
         let progress = stored.as_ref().and_then(|step| step.row.call.as_deref());
@@ -136,9 +137,8 @@ impl Transaction<'_> {
             self.check_quotas()?;
         }
         self.write_calls()?;
-        let place = Place::own(parent);
-        let step = self.steps_at(&place, step.number..step.number + 1)?.pop().unwrap_or(step);
-        Ok(Ok(StepStored::Stored(self.with_result(&place, step)?, None)))
+        let step = self.steps_at(&Place::own(parent), step.number..step.number + 1)?.pop().unwrap_or(step);
+        Ok(Ok(StepStored::Stored(self.with_result(parent, step)?, None)))
     }
 
     /// Stores the step of a new call, or makes a superseded one pending again.
@@ -215,6 +215,9 @@ impl Transaction<'_> {
             };
             let is_stored = index < call.stored && !planted!(ChildCreatedTwice);
             let old = if is_stored { transaction.outcome(call.id, index, new.jobs.len())? } else { None };
+            if is_stored && old.is_none() {
+                return Err(transaction.reject_damaged(parent));
+            }
             let kept = old.as_ref().map_or(Ok(None), |old| transaction.restart_child(&caller, old))?;
             let Start { outcome, suspect } = match kept {
                 Some(kept) => kept,
