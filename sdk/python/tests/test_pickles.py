@@ -6,15 +6,19 @@ import pickle
 from pathlib import Path
 
 import psycopg
+import pytest
 from support import Server
 
-PICKLES = json.loads((Path(__file__).parent / "pickles/9cddc695.json").read_text())
+
+@pytest.fixture(params=["9cddc695", "02ef5819"])
+def pickles(request):
+    return json.loads((Path(__file__).parent / f"pickles/{request.param}.json").read_text())
 
 
-def test_a_client_and_its_queues_send_over_http_and_in_a_transaction(database, request):
+def test_a_client_and_its_queues_send_over_http_and_in_a_transaction(pickles, database, request):
     server = Server("--database-url", database)
     request.addfinalizer(server.kill)
-    text = PICKLES["remote"].replace("127.0.0.1:1", f"127.0.0.1:{server.port}")
+    text = pickles["remote"].replace("127.0.0.1:1", f"127.0.0.1:{server.port}")
     app, jobs, plain, group, flow = pickle.loads(text.encode("latin-1"))
     with app:
         with psycopg.connect(database) as connection:
@@ -26,8 +30,8 @@ def test_a_client_and_its_queues_send_over_http_and_in_a_transaction(database, r
         assert [each.data for each in (handle.get(), step.get(), *plain.lease(), *group.lease())] == [1, 2, 3, 4]
 
 
-def test_a_client_starts_its_attached_server(tmp_path):
+def test_a_client_starts_its_attached_server(pickles, tmp_path):
     sockets = Path(os.environ["MILLPOND_SOCKET_DIR"]).name
-    text = PICKLES["attached"].replace("/DATA", str(tmp_path / "data")).replace("SOCKETS", sockets)
+    text = pickles["attached"].replace("/DATA", str(tmp_path / "data")).replace("SOCKETS", sockets)
     with pickle.loads(text.encode("latin-1")) as app:
         assert app.job_queue("q").send(1).get().data == 1

@@ -1,6 +1,8 @@
 """The API of each release still exists, and the tasks that it stored still run."""
 
+import json
 import os
+import runpy
 import subprocess
 import sys
 from pathlib import Path
@@ -13,7 +15,7 @@ from millpond import JobFailedError, Millpond
 
 FIXTURES = ROOT / "testing/compat/fixtures"
 RECORDERS = FIXTURES / "record"
-RELEASES = ["db819ce7", "9cddc695"]
+RELEASES = ["db819ce7", "9cddc695", "02ef5819"]
 
 
 def breaks(released: str, current: str) -> list[str]:
@@ -80,9 +82,18 @@ def test_tasks_that_the_release_stored_run(release: str, store: str, request: py
         assert app.schedules() == []
 
 
+def wake(server: Server, job_id: str, name: str) -> None:
+    url = f"{server.url}/v1/jobQueues/default/jobs/{job_id}:wake"
+    body = json.dumps({"name": name}).encode()
+    urlopen(Request(url, body, {"content-type": "application/json"}), timeout=WAIT).close()
+
+
+@pytest.mark.parametrize("release", RELEASES[1:])
 @pytest.mark.parametrize("store", ["sqlite", "postgres"])
-def test_jobs_that_0_4_suspended_resume_without_repeating_a_step(store: str, request: pytest.FixtureRequest) -> None:
-    server = serve(FIXTURES / "9cddc695/python-steps-export.jsonl", store, request)
+def test_suspended_jobs_resume_without_repeating_a_step(
+    release: str, store: str, request: pytest.FixtureRequest
+) -> None:
+    server = serve(FIXTURES / release / "python-steps-export.jsonl", store, request)
     with Millpond(url=server.url) as app:
         queue = app.job_queue("default")
         keys = ("sleeping", "waiting", "timed-out", "failed", "parallel", "typed", "page", "summary")
@@ -95,8 +106,7 @@ def test_jobs_that_0_4_suspended_resume_without_repeating_a_step(store: str, req
         for key in ("waiting", "timed-out", "parallel", "typed", "page"):
             jobs[key].send_signal("approval", "yes")
         for key in ("sleeping", "parallel"):
-            url = f"{server.url}/v1/jobQueues/default/jobs/{jobs[key].id}:wake"
-            urlopen(Request(url, b'{"name": "pause"}', {"content-type": "application/json"}), timeout=WAIT).close()
+            wake(server, jobs[key].id, "pause")
 
         drain(server, "python_steps:app")
         # The step that failed raised its idempotency key, and now returns it.
@@ -107,3 +117,40 @@ def test_jobs_that_0_4_suspended_resume_without_repeating_a_step(store: str, req
         assert jobs["parallel"].result(WAIT) == ["old slow", "old fast", "yes", "new last"]
         assert jobs["typed"].result(WAIT) == "old 2020"
         assert jobs["summary"].result(WAIT) == 3, "the member adds its two jobs once"
+
+
+@pytest.mark.parametrize(("form", "store"), [("plain", "postgres"), ("encoded", "sqlite")])
+def test_calls_and_failed_steps_resume(
+    form: str, store: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server = serve(FIXTURES / f"02ef5819/python-calls-{form}-export.jsonl", store, request)
+    monkeypatch.setenv("CALLS_FORM", form)
+    monkeypatch.setenv("MILLPOND_URL", server.url)
+    with runpy.run_path(str(RECORDERS / "python_calls.py"))["app"] as app:
+        orders, parts, undo = (app.job_queue(name) for name in ("default", "parts", "undo"))
+        jobs = {job.raw["singleton_key"]: orders.job(job.id) for job in orders.find_jobs()}
+        children = parts.find_jobs()
+        (charge,) = (step for step in jobs["retrying"].steps() if step.name == "charge")
+        (slow,) = (child for child in children if child.raw.get("waiting_for"))
+        parts.job(slow.id).send_signal("approval")
+        jobs["call-failed"].retry()
+        wake(server, jobs["retrying"].id, "charge")
+        jobs["racing"].send_signal("approval", "yes")
+        jobs["cancelled"].cancel()
+
+        drain(server, "python_calls:app")
+        before = ["caught card", "caught ship", "old quick", "failed", "taken"]
+        outcomes = {
+            "calling": ["old quick", "new slow"],
+            "call-failed": ["old quick", "new broken"],
+            # The step raised its idempotency key, and now returns it.
+            "retrying": charge.error["message"],
+            "racing": "yes",
+        }
+        for key, outcome in outcomes.items():
+            assert jobs[key].result(WAIT) == {"before": before, "outcome": outcome}
+            chunks = [event.data for event in jobs[key].events() if event.type == "chunk"]
+            assert chunks == ["old opening", "new ending"]
+        assert len(parts.find_jobs()) == len(children), "no child is sent twice"
+        clean_ups = sorted(undo.job(job.id).result(WAIT) for job in undo.find_jobs())
+        assert clean_ups == ["new call-failed: failed", "new cancelled: cancelled"]

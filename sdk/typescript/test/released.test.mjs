@@ -11,7 +11,7 @@ import { listCommands, listExports } from '../../../testing/compat/fixtures/reco
 import { repository, startServer } from './support/server.mjs'
 import { eventually } from './support/wait.mjs'
 
-const RELEASES = ['4facaf1', 'db819ce7', '9cddc695']
+const RELEASES = ['4facaf1', 'db819ce7', '9cddc695', '02ef5819']
 const fixture = (commit, name) => readFileSync(join(repository, 'testing/compat/fixtures', commit, name), 'utf8')
 
 test('every released export, member, command and flag still exists', async () => {

@@ -23,9 +23,16 @@ fn every_flag_of_0_4_is_still_there() {
 }
 
 #[test]
-fn commands_exit_with_the_codes_of_0_3_and_0_4() {
-    let codes = fixture("9cddc695", "exit-codes.txt");
-    assert!(codes.starts_with(&fixture("db819ce7", "exit-codes.txt")));
+fn every_flag_of_0_5_is_still_there() {
+    assert_declared("02ef5819");
+}
+
+#[test]
+fn commands_exit_with_the_codes_of_every_release_since_0_3() {
+    let codes = fixture("02ef5819", "exit-codes.txt");
+    for earlier in ["db819ce7", "9cddc695"] {
+        assert!(codes.starts_with(&fixture(earlier, "exit-codes.txt")), "{earlier}");
+    }
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     for line in codes.lines() {

@@ -37,6 +37,11 @@ async fn every_route_of_0_4_is_still_routed() {
     assert_recorded("9cddc695", 348).await;
 }
 
+#[tokio::test]
+async fn every_route_of_0_5_is_still_routed() {
+    assert_recorded("02ef5819", 368).await;
+}
+
 async fn assert_recorded(commit: &str, count: usize) {
     let path = format!("{}/../../testing/compat/fixtures/{commit}/routes.json", env!("CARGO_MANIFEST_DIR"));
     let released: Value = std::fs::read_to_string(path).expect("the fixture exists").parse().expect("JSON");

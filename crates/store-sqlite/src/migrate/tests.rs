@@ -97,6 +97,8 @@ fn released_steps_are_unchanged() {
         (8, "192edd26774cbaa518da293fb65ea668c93bfaf451e40788c56ec60f0cdef65f"),
         (9, "db2d67d01c497d05236997d9f3dbbe46dbcc7e774c09f2552c86b02b34589230"),
         (10, "411fe41758b1cb97af565bc3b471d4adf0eb2231db24c405662a7736820f6ce7"),
+        (11, "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"),
+        (12, "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"),
     ];
     let checksum = |step: &Step| {
         let pages = step.pages.as_ref().map(|pages| pages.keys.to_owned() + &pages.statements.concat());

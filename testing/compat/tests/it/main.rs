@@ -48,6 +48,16 @@ mod released {
         mod embedding_traits;
         mod embedding_types;
     }
+
+    /// Only what is new or has grown since 0.4.0.
+    mod v0_5 {
+        mod client_functions;
+        mod client_traits;
+        mod client_types;
+        mod embedding_functions;
+        mod embedding_traits;
+        mod embedding_types;
+    }
 }
 
 /// A release, whose fixtures are in a directory named after its commit.
@@ -57,10 +67,11 @@ enum Release {
     V0_2,
     V0_3,
     V0_4,
+    V0_5,
 }
 
 impl Release {
-    const ALL: [Self; 4] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4];
+    const ALL: [Self; 5] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5];
     /// The releases whose schemas and SQL objects are recorded.
     const WITH_SCHEMAS: &[Self] = Self::ALL.split_at(1).1;
 
@@ -70,6 +81,7 @@ impl Release {
             Self::V0_2 => "4facaf1",
             Self::V0_3 => "db819ce7",
             Self::V0_4 => "9cddc695",
+            Self::V0_5 => "02ef5819",
         };
         format!("{}/fixtures/{commit}/{name}", env!("CARGO_MANIFEST_DIR"))
     }

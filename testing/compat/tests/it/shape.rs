@@ -36,7 +36,7 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
-    /// Looks references up by their last segment, in the object `definitions`.
+    /// Looks references up by what follows `schemas` or `$defs`, in the object `definitions`.
     pub(crate) fn of(schema: &Value, definitions: &Value) -> Self {
         let of = |schema| Self::of(schema, definitions);
         let properties = schema["properties"].as_object().into_iter().flatten();
@@ -54,8 +54,8 @@ impl Shape {
         };
         let parts = |keyword| schema[keyword].as_array().into_iter().flatten().map(of);
         let referenced = schema["$ref"].as_str().map(|reference| {
-            let name = reference.rsplit('/').next().unwrap();
-            of(definitions.get(name).unwrap_or_else(|| panic!("{reference} is not defined")))
+            let (_, pointer) = reference.split_once("/schemas").or(reference.split_once("/$defs")).unwrap();
+            of(definitions.pointer(pointer).unwrap_or_else(|| panic!("{reference} is not defined")))
         });
         let alternatives = parts("anyOf").chain(parts("oneOf")).reduce(Self::or);
         parts("allOf").chain(referenced).chain(alternatives).fold(own, Self::and)
@@ -160,8 +160,12 @@ fn losses_break_programs_and_additions_do_not() {
         (field(json!({})), json!({"items": {"properties": {"b": {}}}}), [true, true]),
         (field(json!({})), json!({"items": {"properties": {"a": {}, "b": {}}}}), [false, false]),
         (field(json!({"type": "string"})), field(json!({"type": "integer"})), [true, true]),
-        (json!({"type": "string"}), json!({"anyOf": [{"$ref": "#/text"}, {"type": "null"}]}), [false, true]),
-        (json!({"type": "string"}), json!({"allOf": [{"$ref": "#/text"}]}), [false, false]),
+        (
+            json!({"type": "string"}),
+            json!({"anyOf": [{"$ref": "#/$defs/text"}, {"type": "null"}]}),
+            [false, true],
+        ),
+        (json!({"type": "string"}), json!({"allOf": [{"$ref": "#/$defs/text"}]}), [false, false]),
         (json!({"enum": ["a", "b"]}), json!({"enum": ["a"]}), [true, true]),
         (json!({"enum": ["a"]}), json!({"enum": ["a", "b"]}), [false, false]),
         (json!({"format": "date-time"}), json!({}), [false, true]),

@@ -42,6 +42,7 @@ test_release!(v0_1, crate::Release::V0_1);
 test_release!(v0_2, crate::Release::V0_2);
 test_release!(v0_3, crate::Release::V0_3);
 test_release!(v0_4, crate::Release::V0_4);
+test_release!(v0_5, crate::Release::V0_5);
 
 fn unpack(release: Release) -> TempDir {
     let root = tempfile::tempdir().unwrap();
@@ -91,25 +92,62 @@ fn a_backup_restores_whole(release: Release) {
     server.get(SECOND_ENVIRONMENT_QUEUE);
 }
 
-fn a_backup_exports_whole(release: Release) {
-    let root = unpack(release);
-    let backup = SqliteSnapshots::open(&root.path().join("backup")).unwrap();
+/// Exports the default environment of a data directory or a backup, and imports it into a new directory.
+fn export_and_import(root: &TempDir, source: &str) -> SqliteFactory {
+    let snapshots = SqliteSnapshots::open(&root.path().join(source)).unwrap();
     let (origin, mut lines) = (Origin { made_by: "test", made_at: Timestamp::ZERO }, Vec::new());
-    export(&backup, DEFAULT_ENVIRONMENT, origin, &mut lines, &mut |_| {}).unwrap();
+    export(&snapshots, DEFAULT_ENVIRONMENT, origin, &mut lines, &mut |_| {}).unwrap();
     let factory = sqlite(&root.path().join("imported"));
     import(&mut &lines[..], &factory, None, &mut |_| {}).unwrap();
-    assert_whole(&Server::start(factory, release, "sqlite.json"), Opening::Import);
+    factory
+}
+
+fn a_backup_exports_whole(release: Release) {
+    let root = unpack(release);
+    assert_whole(&Server::start(export_and_import(&root, "backup"), release, "sqlite.json"), Opening::Import);
+}
+
+#[test]
+fn a_redo_log_is_applied_at_startup() {
+    let root = unpack(Release::V0_5);
+    let server = Server::start(sqlite(&root.path().join("data")), Release::V0_5, "sqlite.json");
+    work::assert_logged_commits_continue(&server);
+}
+
+#[test]
+fn an_export_includes_a_redo_log() {
+    let root = unpack(Release::V0_5);
+    let server = Server::start(export_and_import(&root, "data"), Release::V0_5, "sqlite.json");
+    work::assert_logged_commits_continue(&server);
+}
+
+/// Otherwise the two tests above would pass without a replay.
+#[test]
+fn the_recorded_redo_log_has_commits_that_the_database_lacks() {
+    let root = unpack(Release::V0_5);
+    let data = root.path().join("data");
+    for entry in std::fs::read_dir(data.join("environments")).unwrap() {
+        let path = entry.unwrap().path();
+        if path.extension().is_some_and(|extension| extension == "sqlite-redo") {
+            std::fs::remove_file(path).unwrap();
+        }
+    }
+    work::assert_logged_commits_are_missing(&Server::start(sqlite(&data), Release::V0_5, "sqlite.json"));
 }
 
 fn a_postgresql_dump_opens_whole(release: Release) {
     let root = unpack(release);
     let cluster = Cluster::start().unwrap();
-    cluster.sql("postgres", "create role app").unwrap();
+    cluster.sql("postgres", "create role app; create role sender").unwrap();
     let dump = root.path().join("dump.sql");
     let stand_in = StandIn::replace_addresses(release, &dump);
     cluster.load_file("postgres", &dump).unwrap();
     let mut server = Server::start(postgres(&cluster), release, "postgres.json");
     stand_in.expect_in(&mut server);
+    if release >= Release::V0_5 {
+        // First, because the recorded list of batches lacks the one in the intake.
+        work::assert_a_sender_fills_batches(&server, &cluster);
+    }
     assert_reads(&server, Opening::Restart);
     stand_in.queue_a_push(&server);
     interfaces::assert_sql_objects(&cluster);

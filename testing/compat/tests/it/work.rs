@@ -1,11 +1,18 @@
 //! Continues the work that a release left in its fixtures. Reads alone would not notice a lost index, lock or timer.
 
 mod batches;
+mod calls;
 mod controls;
+mod failures;
 mod jobs;
 mod journals;
+mod keys;
+mod limits;
 mod ordering;
+mod redo;
 mod regions;
+mod run;
+mod streams;
 mod timers;
 
 use millpond_test_wait::eventually;
@@ -15,9 +22,11 @@ use crate::Release;
 use crate::contents::{Opening, assert_contains};
 use crate::server::Server;
 
+pub(crate) use batches::assert_a_sender_fills_batches;
 pub(crate) use controls::assert_sql_writes_apply;
 pub(crate) use jobs::assert_intake_applies;
 pub(crate) use ordering::assert_sql_sends_are_debounced;
+pub(crate) use redo::{assert_logged_commits_are_missing, assert_logged_commits_continue};
 
 pub(crate) fn assert_continues(server: &Server, opening: Opening) {
     queued_jobs_are_counted_by_group(server);
@@ -35,8 +44,17 @@ pub(crate) fn assert_continues(server: &Server, opening: Opening) {
         ordering::groups_keep_their_turns(server);
     }
     alerts_are_raised_once(server);
+    if server.release >= Release::V0_5 {
+        failures::assert_continue(server);
+        calls::assert_continue(server);
+        streams::assert_continue(server, opening);
+        limits::assert_continue(server);
+    }
     if opening.keeps_keys() {
-        keys_authenticate(server);
+        keys::assert_authenticate(server);
+        if server.release >= Release::V0_5 {
+            keys::assert_roles_stay_narrow(server);
+        }
     }
     timers::assert_fire(server, opening);
 }
@@ -134,16 +152,4 @@ fn alerts_are_raised_once(server: &Server) {
     });
     assert_contains(&alerts, &json!([{"kind": "backlog"}, {"subject": "crowded"}]));
     assert_eq!(alerts[0]["deliveries"][0]["attempts"], 0, "the stored webhook was called");
-}
-
-fn status_as(server: &Server, key: &str, method: &str, path: &str) -> u16 {
-    server.call_as(key, method, &format!("/v1/{path}"), &[], "").0
-}
-
-fn keys_authenticate(server: &Server) {
-    assert_eq!(status_as(server, "read_key", "GET", "queues/mail"), 200);
-    assert_eq!(status_as(server, "read_key", "POST", "queues/mail:lease"), 403);
-    assert_eq!(status_as(server, "read_key", "GET", "orgs/shop/projects/web/envs/staging/queues"), 404);
-    assert_eq!(status_as(server, "revoked_key", "GET", "queues/mail"), 401);
-    assert_eq!(status_as(server, "no key", "GET", "queues/mail"), 401);
 }

@@ -1,8 +1,11 @@
 //! Finishes the batches of `fixtures/record/batches.sh`.
 
+use millpond_test_postgres::Cluster;
+use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
 use super::jobs::Queue;
+use super::keys::status_as;
 use crate::contents::assert_contains;
 use crate::server::Server;
 
@@ -55,4 +58,21 @@ fn a_member_adds_nothing_twice(server: &Server) {
     members.act("complete", "second");
     members.assert_completes(&["third", "added", "new"]);
     assert_finishes(server, "growing", 5);
+}
+
+/// Finishes and deletes the batch of `intake.sql`, and checks that the role which created it can send, but not read.
+pub(crate) fn assert_a_sender_fills_batches(server: &Server, cluster: &Cluster) {
+    let queue = Queue(server, "intake-batch");
+    queue.await_job("first", &json!({"cost": 7}));
+    queue.assert_completes(&["first", "added"]);
+    queue.assert_completes(&["final"]);
+    let batch = format!("jobBatches/{}", queue.job("first")["batch_id"].as_str().unwrap());
+    queue.act("delete", "final");
+    eventually("the batch is deleted", || status_as(server, "admin_key", "GET", &batch) == 404);
+
+    let send = r#"set role sender; select millpond.send_job('intake-batch', '{"name": "new"}')"#;
+    cluster.sql("postgres", send).unwrap();
+    queue.await_job("new", &json!({"state": "created"}));
+    let refusal = cluster.sql("postgres", "set role sender; select from millpond.jobs").unwrap_err();
+    assert!(format!("{refusal:?}").contains("permission denied"), "{refusal:?}");
 }

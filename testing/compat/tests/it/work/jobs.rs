@@ -19,6 +19,18 @@ impl Queue<'_> {
         self.post("find", &json!({"data": {"name": name}}))["jobs"][0].clone()
     }
 
+    /// Returns the path of the first job with this name.
+    pub(super) fn path(&self, name: &str) -> String {
+        format!("jobQueues/{}/jobs/{}", self.1, self.job(name)["id"].as_str().unwrap())
+    }
+
+    /// Returns the next job for a worker that replays failures and calls, or null.
+    pub(super) fn fetch_replaying(&self) -> Value {
+        let path = format!("/v1/jobQueues/{}:fetch", self.1);
+        let fetched: Value = self.0.call("POST", &path, &[("millpond-steps", "2")], "{}").parse().unwrap();
+        fetched["jobs"][0].clone()
+    }
+
     /// Waits until a job has these fields.
     pub(super) fn await_job(&self, name: &str, fields: &Value) {
         eventually(&format!("{name} in {} is {fields}", self.1), || {
@@ -104,8 +116,7 @@ fn jobs_keep_their_order(server: &Server) {
     states.assert_fetches(&["failed", "cancelled"]);
 
     states.act("fail", "retried");
-    let retried =
-        server.get(&format!("jobQueues/states/jobs/{}", states.job("retried")["id"].as_str().unwrap()));
+    let retried = server.get(&states.path("retried"));
     assert_contains(&retried, &json!({"state": "retry", "retry_count": 2, "attempts": [{}, {}, {}]}));
 
     let large = Queue(server, "blobs").post("fetch", &json!({}));

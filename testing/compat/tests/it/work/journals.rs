@@ -1,52 +1,11 @@
 //! Resumes and finishes the jobs of `fixtures/record/journals.sh`.
 
-use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
 use super::jobs::Queue;
+use super::run::Run;
 use crate::contents::{Opening, assert_contains};
 use crate::server::Server;
-
-/// A run of a job, as its worker sees it.
-struct Run<'a> {
-    queue: &'a Queue<'a>,
-    /// The job's `id` and `lease_generation`.
-    fence: Value,
-}
-
-impl<'a> Run<'a> {
-    /// Fetches the next job, which must have this name.
-    fn fetch(queue: &'a Queue, name: &str) -> Self {
-        let job = eventually(&format!("{name} resumes"), || {
-            queue.post("fetch", &json!({}))["jobs"].get(0).cloned()
-        });
-        assert_eq!(job["data"]["name"], name);
-        Self { queue, fence: json!({"id": job["id"], "lease_generation": job["lease_generation"]}) }
-    }
-
-    fn step(&self, mut step: Value) -> Value {
-        step.as_object_mut().unwrap().extend(self.fence.as_object().unwrap().clone());
-        self.queue.post("step", &json!({"steps": [step]}))["results"][0].take()
-    }
-
-    fn approval(&self) -> Value {
-        self.step(json!({"kind": "wait", "name": "approval"}))["step"].take()
-    }
-
-    /// Replays the two steps that every recorded job has, stores a third and completes the job.
-    fn finish(self) {
-        let [first, second, third] = [1, 2, 3]
-            .map(|occurrence| self.step(json!({"name": "größe", "occurrence": occurrence, "result": "new"})));
-        assert_contains(&first, &json!({"outcome": "found", "step": {"result": {"rows": 42}}}));
-        assert_eq!(second["outcome"], "found");
-        assert_eq!(second["step"].get("result"), None);
-        assert_eq!(third["outcome"], "stored");
-        assert_eq!(
-            self.queue.post("complete", &json!({"jobs": [self.fence]}))["ids"],
-            json!([self.fence["id"]])
-        );
-    }
-}
 
 /// Returns whether the signal is new.
 fn signal(queue: &Queue, id: &Value, signal: &Value) -> bool {
@@ -85,7 +44,7 @@ fn signals_resume_jobs(server: &Server) {
 
 fn an_active_job_keeps_its_steps(server: &Server, opening: Opening) {
     let queue = Queue(server, "stepping");
-    let held = Run { queue: &queue, fence: server.expected["mid-step"]["jobs"][0].clone() };
+    let held = Run::held(&queue, "mid-step");
     if opening.keeps_leases() {
         held.finish();
     } else {

@@ -4,7 +4,8 @@ use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
 use super::jobs::Queue;
-use super::{controls, journals, ordering, regions, status_as};
+use super::keys::status_as;
+use super::{calls, controls, failures, journals, limits, ordering, regions};
 use crate::Release;
 use crate::contents::{Opening, assert_contains};
 use crate::server::Server;
@@ -19,6 +20,9 @@ pub(super) fn assert_fire(server: &Server, opening: Opening) {
     }
     if server.release >= Release::V0_4 {
         delays_end(server, opening);
+    }
+    if server.release >= Release::V0_5 {
+        limits_and_timeouts_end(server);
     }
     schedules_fire(server);
     samples_keep_their_retention(server);
@@ -68,6 +72,20 @@ fn delays_end(server: &Server, opening: Opening) {
     if opening.keeps_environments() {
         regions::assert_receives(server, "delayed");
     }
+}
+
+/// Named limits, holds, a step's retry and a call's timeout end 6,000 seconds after they were recorded.
+fn limits_and_timeouts_end(server: &Server) {
+    advance_to(server, 5_200);
+    limits::assert_a_breaker_has_alerted(server);
+    limits::assert_windows_last(server);
+    failures::assert_a_retry_waits(server);
+    calls::assert_a_call_waits(server);
+
+    advance_to(server, 6_100);
+    limits::assert_windows_have_ended(server);
+    failures::assert_a_retry_is_due(server);
+    calls::assert_a_call_has_timed_out(server);
 }
 
 fn schedules_fire(server: &Server) {
