@@ -1,4 +1,5 @@
+-- Rounds down, as the server does, so that the time of a send is never in the future.
 create or replace function now_millis() returns bigint
 language sql volatile as $$
-    select (extract(epoch from clock_timestamp()) * 1000)::bigint
+    select floor(extract(epoch from clock_timestamp()) * 1000)::bigint
 $$;

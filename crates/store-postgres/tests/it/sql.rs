@@ -42,6 +42,15 @@ fn message_ids_are_the_same_in_sql() {
 }
 
 #[test]
+fn the_time_of_a_send_is_never_in_the_future() {
+    let cluster = Cluster::start().expect("PostgreSQL is installed");
+    let _factory = factory(&cluster.url("postgres"));
+    let sql = "select count(*) from generate_series(1, 20000) \
+               where millpond.now_millis() > extract(epoch from clock_timestamp()) * 1000";
+    assert_eq!(cluster.sql("postgres", sql).expect("it is a function"), [[Some("0".to_owned())]]);
+}
+
+#[test]
 fn nothing_is_compiled_or_parsed_for_each_message() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let _factory = factory(&cluster.url("postgres"));
