@@ -1,7 +1,7 @@
 //! `millpond serve --attached`: a server that lives as long as its parent keeps stdin open and its store exists.
 //!
 //! Several processes may start one for the same socket at once. A lock file next to the socket elects one of
-//! them.
+//! them. A socket's name depends on the host name, which can change, so a data directory also records its server's socket.
 
 // Explicit, because the `unflushed` example includes this file by its path.
 #[path = "attached/socket.rs"]
@@ -10,7 +10,7 @@ mod socket;
 use std::cell::{OnceCell, RefCell};
 use std::ffi::OsString;
 use std::fmt::{self, Display};
-use std::fs;
+use std::fs::{self, File, TryLockError};
 use std::io::{self, BufRead as _, Read as _, Write as _};
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::net::UnixStream;
@@ -29,7 +29,8 @@ use tokio::sync::{mpsc, watch};
 use self::socket::SocketFiles;
 use crate::services::StoreFailed;
 
-/// The file in a data directory that holds the path of its attached server's socket.
+/// The file in a data directory that holds the path of its attached server's socket. That server locks it, which tells it
+/// from a copy or a leftover.
 const SOCKET_FILE: &str = "attached-socket";
 /// The maximum length of the line of settings, which can hold all of Node's certificate authorities.
 const SETTINGS_BYTES_MAX: u64 = 4 << 20;
@@ -125,7 +126,7 @@ pub(crate) struct Attachment {
 
 impl Attachment {
     /// Reads the store's location from stdin into `settings` and acquires the socket's lock. Returns `None` if
-    /// another server listens on the socket.
+    /// the socket leads to another server.
     pub(crate) fn acquire(settings: &mut RawSettings) -> anyhow::Result<Option<Self>> {
         let socket = read_settings(settings)?;
         let parent = watch_stdin()?;
@@ -143,6 +144,12 @@ impl Attachment {
                 files.lock_path().display()
             );
         }
+        if settings.database.is_none()
+            && let Some(running) = socket_in_use(&settings.data_dir)
+            && files.link_to(&running)?
+        {
+            return Ok(None);
+        }
         Ok(Some(Self { files: RefCell::new(files), parent, replacements: OnceCell::new() }))
     }
 
@@ -155,10 +162,15 @@ impl Attachment {
     /// Writes the socket's path into a data directory, for [`socket_of`]. The file lasts as long as the result.
     pub(crate) fn record_in(&self, directory: &Path) -> SocketRecord {
         let path = directory.join(SOCKET_FILE);
-        if let Err(error) = fs::write(&path, self.files.borrow().path.as_os_str().as_bytes()) {
-            tracing::warn!(%error, path = %path.display(), "cannot record the socket for `millpond dashboard`");
-        }
-        SocketRecord(path)
+        let write = || {
+            let mut file = File::create(&path)?;
+            file.write_all(self.files.borrow().path.as_os_str().as_bytes())?;
+            file.lock().map(|()| file)
+        };
+        let lock = write().inspect_err(|error| {
+            tracing::warn!(%error, path = %path.display(), "cannot record the socket for other processes");
+        });
+        SocketRecord { _lock: lock.ok(), path }
     }
 
     /// Waits until stdin closes or the store is removed. A server without a store has to leave the socket to one that
@@ -196,18 +208,27 @@ impl Attachment {
 }
 
 /// The file that names a socket. Dropping it removes the file.
-pub(crate) struct SocketRecord(PathBuf);
+pub(crate) struct SocketRecord {
+    path: PathBuf,
+    _lock: Option<File>,
+}
 
 impl Drop for SocketRecord {
     fn drop(&mut self) {
         // The directory may be gone, and the next server overwrites a file that stays.
-        let _ = fs::remove_file(&self.0);
+        let _ = fs::remove_file(&self.path);
     }
 }
 
 /// Returns the socket of the attached server that last ran on a data directory.
 pub(crate) fn socket_of(directory: &Path) -> io::Result<PathBuf> {
     Ok(OsString::from_vec(fs::read(directory.join(SOCKET_FILE))?).into())
+}
+
+/// Returns the socket of the attached server that runs on a data directory now, on this host or another.
+fn socket_in_use(directory: &Path) -> Option<PathBuf> {
+    let record = File::open(directory.join(SOCKET_FILE)).ok()?;
+    matches!(record.try_lock_shared(), Err(TryLockError::WouldBlock)).then(|| socket_of(directory).ok())?
 }
 
 /// Applies the line on stdin to `settings` and returns the socket's path.

@@ -48,6 +48,16 @@ def test_the_server_is_shared_and_taken_over(store, load_tasks, worker):
     assert running.get().attempts == []
 
 
+def test_a_changed_host_name_leads_to_the_same_server(monkeypatch):
+    with Millpond(data_dir="data") as before:
+        job = before.job_queue("mail").send(1)
+        monkeypatch.setattr(socket, "gethostname", lambda: "laptop.office.test")
+        with Millpond(data_dir="data") as after:
+            assert after.job_queue("mail").job(job.id).get().data == 1
+            before.close()
+            assert after.job_queue("mail").job(job.id).get().data == 1
+
+
 NODE = """
 const { Millpond } = await import(process.env.SDK)
 const millpond = await Millpond.connect({ [process.env.OPTION.replace('_d', 'D')]: process.env.STORE })

@@ -7,6 +7,7 @@ use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io;
 use std::mem::ManuallyDrop;
 use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
@@ -62,12 +63,35 @@ impl SocketFiles {
         Ok(true)
     }
 
-    /// Replaces the socket that a crashed server left. Other kinds of files stay.
+    /// Makes the socket's path another name for that of a running server, and returns whether it did. It does not for
+    /// another host's server, whose socket accepts no connection here, or for a socket outside the private directory.
+    ///
+    /// A hard link outlives that server as an ordinary stale socket, which every release replaces.
+    pub(super) fn link_to(&self, running: &Path) -> anyhow::Result<bool> {
+        if running.parent() != Some(&self.directory) || UnixStream::connect(running).is_err() {
+            return Ok(false);
+        }
+        if inode(running) == inode(&self.path) {
+            return Ok(true);
+        }
+        match self.remove_stale().and_then(|()| fs::hard_link(running, &self.path)) {
+            // The server has just stopped.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            linked => linked
+                .map(|()| true)
+                .with_context(|| format!("cannot link {} to {}", self.path.display(), running.display())),
+        }
+    }
+
+    /// Removes the socket that a crashed server left. Other kinds of files stay.
+    fn remove_stale(&self) -> io::Result<()> {
+        let is_socket = fs::symlink_metadata(&self.path).is_ok_and(|found| found.file_type().is_socket());
+        if is_socket { fs::remove_file(&self.path) } else { Ok(()) }
+    }
+
     pub(super) fn bind(&mut self) -> anyhow::Result<UnixListener> {
         let bind = || {
-            if fs::symlink_metadata(&self.path).is_ok_and(|found| found.file_type().is_socket()) {
-                fs::remove_file(&self.path)?;
-            }
+            self.remove_stale()?;
             let listener = UnixListener::bind(&self.path)?;
             fs::set_permissions(&self.path, Permissions::from_mode(0o600))?;
             io::Result::Ok(listener)

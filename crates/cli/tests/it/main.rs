@@ -18,6 +18,7 @@ mod events;
 mod evidence;
 mod examples;
 mod file_formats;
+mod host_names;
 mod job_batches;
 mod job_calls;
 mod job_controls;

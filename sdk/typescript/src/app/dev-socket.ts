@@ -4,12 +4,12 @@
  */
 
 import { once } from 'node:events'
-import { realpath, rm } from 'node:fs/promises'
+import { realpath, rm, stat } from 'node:fs/promises'
 import { createConnection, createServer, type Socket } from 'node:net'
 import { dirname } from 'node:path'
 import { text } from 'node:stream/consumers'
 
-import { socketDirectory, socketName, socketPath } from '../attached/host.js'
+import { hashedName, socketDirectory, socketPath } from '../attached/host.js'
 import { hasFunctions } from '../convex/project.js'
 import { configFiles } from './config/files.js'
 
@@ -67,12 +67,14 @@ export async function findDevSocket(directory: string): Promise<string | undefin
   return path !== undefined && (await isAlive(path)) ? path : undefined
 }
 
+/** The inode tells apart containers that have the same path. The host name would too, but a laptop's can change. */
 async function pathFor(directory: string): Promise<string> {
-  return socketPath(await socketDirectory(), socketName('dev', await realpath(directory)))
+  const { dev, ino } = await stat(directory)
+  return socketPath(await socketDirectory(), hashedName('dev', await realpath(directory), dev, ino))
 }
 
 async function databasePath(path: string): Promise<string> {
-  return socketPath(await socketDirectory(), socketName('database', path))
+  return socketPath(await socketDirectory(), hashedName('database', path))
 }
 
 function isAlive(path: string): Promise<boolean> {

@@ -21,12 +21,20 @@ export function checkPlatform(): void {
   if (variable) throw attachFailed(`${variable} is set, and a server cannot run on a serverless platform`)
 }
 
-/** Returns a socket name for a store. It includes the host, because `localhost` differs from host to host. */
+/** The host name at its first use. It can change, and a running server's password file must keep its name. */
+let host: string | undefined
+
+/**
+ * Returns a socket name for a store. It includes the host, because `localhost` differs from host to host. After a change
+ * of the host name, the binary links a data directory's new socket to the running server.
+ */
 export function socketName(...store: (string | number)[]): string {
-  return createHash('sha256')
-    .update(JSON.stringify([hostname(), ...store]))
-    .digest('hex')
-    .slice(0, 24)
+  host ??= hostname()
+  return hashedName(host, ...store)
+}
+
+export function hashedName(...parts: (string | number)[]): string {
+  return createHash('sha256').update(JSON.stringify(parts)).digest('hex').slice(0, 24)
 }
 
 export function socketPath(directory: string, name: string): string {
