@@ -3,12 +3,15 @@
 //! Functions and views are edited in `sql/`, and `make generate` copies them into the new migration (`sql/README.md`).
 
 pub(crate) mod empty_copy;
+pub(crate) mod owners;
 pub(crate) mod row_security;
+pub(crate) mod views;
 
 use std::time::Duration;
 
 use millpond_store::{StoreCause, StoreError, StoreErrorKind};
 
+use self::owners::check_owner;
 use crate::row::get;
 use crate::session::{Session, quoted};
 
@@ -63,6 +66,8 @@ pub(crate) fn prepare(session: &Session, schema: &str) -> Result<(), StoreError>
     check_version(session)?;
     check_owner(session, schema)?;
     row_security::check_policies(session, schema)?;
+    // The first read of a table, which fails if a restore has left it to another role.
+    recorded(session, schema).map_err(|error| owners::explain(session, schema, error))?;
     empty_copy::adopt(session, schema)?;
     match applied(session, schema)? {
         0 => migrate(session, schema),
@@ -106,7 +111,7 @@ pub(crate) fn migrate(session: &Session, schema: &str) -> Result<(), StoreError>
         // If several servers start at once, those that lose the race get an error, and then find the
         // migration applied.
         if applied(session, schema)? == before {
-            return Err(error);
+            return Err(owners::explain(session, schema, error));
         }
     }
 }
@@ -169,15 +174,15 @@ fn migrate_to(session: &Session, schema: &str, last: i32) -> Result<(), StoreErr
     for (step, number) in STEPS.iter().zip(1..=last) {
         if number > applied {
             tracing::info!(schema, step = step.name, "applying a schema migration");
-            let literal = format!("'{}'", schema.replace('\'', "''"));
             // The schema's name can contain `$$`, which would end a function body.
             let sql = step.sql.replace("$$", &body_quote(schema));
-            let sql = sql.replace("@schema@", &quoted(schema)).replace("@name@", &literal);
+            let sql = sql.replace("@schema@", &quoted(schema)).replace("@name@", &literal(schema));
             session.batch(&sql, context)?;
             let insert = "insert into migration (number, name) values ($1, $2)";
             session.query(insert, &[&number, &step.name], context)?;
         }
     }
+    views::replace_if_free(session)?;
     session.batch("commit", context)
 }
 
@@ -208,40 +213,15 @@ pub(crate) fn check_may_create(session: &Session, schema: &str) -> Result<(), St
     Err(StoreError::new(StoreErrorKind::Unavailable, what))
 }
 
+/// Quotes an SQL string.
+fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
 /// Returns a dollar quote for function bodies that does not occur in the schema's name.
 fn body_quote(schema: &str) -> String {
     let quotes = (0_u32..).map(|number| format!("$f{number}$"));
     quotes.into_iter().find(|quote| !schema.contains(quote)).unwrap_or_default()
-}
-
-/// Rejects a schema that another role controls. A role that owns it or can create objects in it could run
-/// code with the privileges of its functions.
-pub(crate) fn check_owner(session: &Session, schema: &str) -> Result<(), StoreError> {
-    let context = "checking the schema's owner";
-    let sql = "select o.rolname, o.rolname = current_user or (not u.rolsuper and pg_has_role(o.oid, 'usage')), \
-               (select string_agg(distinct case role when 0 then 'everybody' else pg_get_userbyid(role) end, ', ') from ( \
-               select a.grantee from aclexplode(n.nspacl) a where a.privilege_type = 'CREATE' \
-               union all select proowner from pg_proc where pronamespace = n.oid \
-               union all select typowner from pg_type where typnamespace = n.oid \
-               union all select oprowner from pg_operator where oprnamespace = n.oid) others(role) \
-               where role not in (o.oid, u.oid) and not exists (select from pg_roles where oid = role and rolsuper)) \
-               from pg_namespace n join pg_roles o on o.oid = n.nspowner join pg_roles u on u.rolname = current_user where n.nspname = $1";
-    let rows = session.query(sql, &[&schema], context)?;
-    let Some(row) = rows.first() else { return Ok(()) };
-    let (owner, is_own, others): (String, bool, Option<String>) = (get(row, 0)?, get(row, 1)?, get(row, 2)?);
-    let name = quoted(schema);
-    let what = match others {
-        _ if !is_own => format!(
-            "the schema {schema} belongs to role {owner}, which could modify its contents: it must belong to \
-             the server's role (alter schema {name} owner to …)"
-        ),
-        Some(others) => format!(
-            "other roles can create or already own functions in the schema {schema}, and could override \
-             Millpond's: {others} (revoke create on schema {name} from …)"
-        ),
-        None => return Ok(()),
-    };
-    Err(StoreError::new(StoreErrorKind::Unavailable, what))
 }
 
 /// Returns the number of the last applied migration, or 0 if the tables do not exist.

@@ -1,4 +1,5 @@
-//! Vacuums Millpond's tables from the server, and removes the rows of deleted environments.
+//! Vacuums Millpond's tables from the server, removes the rows of deleted environments, and replaces the views
+//! that a migration found in use.
 //!
 //! Each message leaves three dead tuples: two deliveries and the message. A job can also leave entries in
 //! `record`. Autovacuum runs once a minute and is throttled, so under full load the tables grow to gigabytes and
@@ -28,6 +29,7 @@ use crate::ownership::Ownership;
 use crate::pool::Pool;
 use crate::relay::RelayUpkeep;
 use crate::row::{get, text};
+use crate::schema::views::Replacement;
 use crate::session::{Session, quoted};
 use blockers::Blockers;
 
@@ -141,10 +143,12 @@ impl Upkeep {
         let (begun, mut blockers) = (Instant::now(), Blockers::default());
         let mut last = HashMap::new();
         let mut retry_at = begun;
+        let mut views = Replacement::default();
         while !self.wait(CHECK_EVERY) {
             if ownership.presence.hold().is_none() {
                 continue;
             }
+            views.advance(pool);
             if relay.take_room_request() {
                 pool.make_room();
             }

@@ -5,6 +5,7 @@ use millpond_store::StoreError;
 use super::{CONTEXT, Finding, Findings, one_row, or_passed, rolled_back, unless_lost};
 use crate::row::get;
 use crate::schema;
+use crate::schema::owners::{check_objects, check_owner};
 use crate::session::{Session, quoted};
 
 /// The settings that must not be off, and what happens otherwise.
@@ -51,9 +52,8 @@ pub(super) fn privileges(session: &Session, schema: &str) -> Findings {
         let remedy = "run one of these statements, or connect as a role that can create schemas";
         (schema::check_may_create(session, schema), "can create", remedy)
     } else {
-        let remedy =
-            "connect every host as the role that owns the schema, and let no other role create objects in it";
-        (schema::check_owner(session, schema), "owns", remedy)
+        let remedy = "connect every host as the role that owns the schema, and let no other role own or create objects in it";
+        (check_owner(session, schema).and_then(|()| check_objects(session, schema)), "owns", remedy)
     };
     Ok(vec![match unless_lost(checked)? {
         Ok(()) => Finding::ok("privileges", format!("the role {verb} the schema {schema}")),
@@ -93,6 +93,11 @@ pub(super) fn migrations(session: &Session, schema: &str) -> Findings {
                 "back up first: this version migrates the schema, and earlier ones then cannot serve it";
             Finding::warning("schema", detail, remedy)
         }
+        _ if schema::views::are_pending(session, schema)? => Finding::warning(
+            "schema",
+            "some SQL views lack this version's changes, because a transaction was using them",
+            "let that transaction end, such as pg_dump's: a running server then replaces them within 30 s",
+        ),
         _ => Finding::ok("schema", "the schema is up to date"),
     }])
 }

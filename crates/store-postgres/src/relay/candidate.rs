@@ -140,7 +140,7 @@ impl Candidate {
 }
 
 fn check_may_own(session: &Session, schema: &str) -> Result<(), StoreError> {
-    schema::check_owner(session, schema)?;
+    schema::owners::check_owner(session, schema)?;
     let sql = "select from pg_roles where rolname = session_user and not rolsuper and rolconnlimit between 0 and $1::int - 1";
     if session.query(sql, &[&(CONNECTIONS_MIN as i32)], "reading the role's connection limit")?.is_empty() {
         return Ok(());

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use millpond_store::StoreCause;
 use millpond_store_conformance::rows::Owner;
-use millpond_store_postgres::{PostgresSettings, examine_database};
+use millpond_store_postgres::{PostgresFactory, PostgresSettings, examine_database};
 use millpond_test_postgres::{Bouncer, Cluster};
 use millpond_test_wait::eventually;
 
@@ -75,6 +75,34 @@ fn a_web_role_with_privileges_on_the_tables_is_reported() {
     assert!(text.contains("Warning") && text.contains(&format!("`{revoke}`")), "{text}");
     sql(&cluster, revoke);
     assert!(!found(&url, "privileges").contains("Warning"));
+}
+
+#[test]
+fn the_advice_after_a_restore_by_a_superuser_repairs_every_owner() {
+    let cluster = cluster();
+    drop(Owner::open_named(&factory(&cluster.url(DATABASE)), ENVIRONMENT));
+    sql(&cluster, "select millpond.grant_access('pg_monitor'); create role server login");
+    let url = format!("postgres://server@127.0.0.1:{}/postgres", cluster.port());
+    let open = || PostgresFactory::open(&url, PostgresSettings::default());
+    let statement_in = |text: String| text.split('`').nth(1).expect(&text).to_owned();
+    let advice = statement_in(open().expect_err("the schema is another role's").detail());
+
+    sql(&cluster, "alter schema millpond owner to server");
+    let text = found(&url, "privileges");
+    assert!(text.starts_with("Error") && text.contains("role postgres owns"), "{text}");
+    assert_eq!(statement_in(text), advice);
+    assert_eq!(statement_in(open().expect_err("the tables are another role's").detail()), advice);
+
+    sql(&cluster, "alter schema millpond owner to postgres");
+    sql(&cluster, &advice);
+    assert!(found(&url, "privileges").starts_with("Ok"));
+    drop(Owner::open_named(&open().expect("everything is its own"), ENVIRONMENT));
+    for object in ["view millpond.jobs", "function millpond.caller", "domain millpond.environment_1"] {
+        sql(&cluster, &format!("alter {object} owner to postgres"));
+        let text = found(&url, "privileges");
+        assert!(text.starts_with("Error") && text.contains("role postgres owns 1,"), "{text}");
+        sql(&cluster, &advice);
+    }
 }
 
 /// Returns a connection string that reaches the cluster, until a message contains `last`.
