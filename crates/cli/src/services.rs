@@ -15,6 +15,7 @@ use millpond_server::{
 };
 use millpond_store::{StoreCause, StoreError};
 
+use crate::descriptors::environments_that_fit;
 use crate::wiring::Opened;
 
 /// A running engine that delivers nothing yet.
@@ -43,9 +44,12 @@ impl Prepared {
         engine_settings.reader_threads = engine_settings.reader_threads.max(settings.writers / 2);
         let holding: HashMap<_, _> =
             settings.regions.iter().map(RegionSettings::holding_environment).collect();
+        // On PostgreSQL, the environments share a pool of connections.
+        let open_limits =
+            if settings.database.is_none() { environments_that_fit(settings.max_connections) } else { None };
         let engine = Engine::start_with_overrides(
             engine_settings,
-            Overrides { environments: holding.clone(), paused: settings.paused },
+            Overrides { environments: holding.clone(), paused: settings.paused, open_limits },
             store.factory,
             clock.unwrap_or(store.clock),
         );

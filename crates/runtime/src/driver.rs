@@ -11,6 +11,7 @@ mod conditions;
 mod counters;
 mod in_place;
 mod open;
+mod open_limits;
 mod pools;
 mod run;
 mod slot;
@@ -42,6 +43,7 @@ use counters::Counters;
 pub use counters::{EngineMetrics, EngineStats, ExternalRefused, Failures};
 pub use in_place::{Round, Wait};
 pub(crate) use open::finished;
+use open_limits::OpenLimiter;
 use pools::Pools;
 pub(crate) use pools::{ReadJob, ReadWork};
 use slot::Mail;
@@ -65,6 +67,7 @@ pub(crate) struct Shared {
     pub(crate) settings: EngineSettings,
     /// The environments that do not use `settings.environment`.
     overrides: HashMap<String, EnvironmentSettings>,
+    open_limiter: Option<OpenLimiter>,
     pub(crate) paused_at: Option<Timestamp>,
     pub(crate) factory: Arc<dyn StoreFactory>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -98,6 +101,7 @@ impl Shared {
         let shared = Arc::new(Self {
             settings,
             overrides: overrides.environments,
+            open_limiter: overrides.open_limits.map(OpenLimiter::new),
             paused_at: overrides.paused.then(|| Timestamp::from_millis(clock.read().wall_millis)),
             catalogue: Catalogue::start(&factory),
             factory,

@@ -48,7 +48,7 @@ pub use environment::PushNotice;
 pub use error::EngineError;
 pub use receipt::{Pin, Receipt};
 pub use reset_clock::reset_clock;
-pub use settings::{EngineSettings, Overrides};
+pub use settings::{EngineSettings, OpenLimits, Overrides};
 
 /// The target of this crate's log lines, which users name in filters.
 const LOG_TARGET: &str = "millpond_engine";

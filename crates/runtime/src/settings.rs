@@ -39,6 +39,22 @@ pub struct Overrides {
     pub environments: HashMap<String, EnvironmentSettings>,
     /// Whether every environment opens [paused](millpond_rules::Core::pause).
     pub paused: bool,
+    /// The limits of a store that needs file descriptors for each open environment.
+    pub open_limits: Option<OpenLimits>,
+}
+
+/// Limits on the number of open environments. Unlike [`EngineSettings::environments_open`], they apply at each opening.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct OpenLimits {
+    /// The number at which an idle environment is closed before another opens.
+    pub soft: usize,
+    /// The number at which no other opens, and its commands fail with `Overloaded`.
+    pub hard: usize,
+}
+
+impl OpenLimits {
+    /// The `what` of that error.
+    pub const RESOURCE: &str = "open environments";
 }
 
 impl Default for EngineSettings {

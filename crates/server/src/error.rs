@@ -255,6 +255,12 @@ impl From<EngineError> for ApiError {
                 "storage is full; finished jobs free no space until they are purged",
             )
             .retry_after_ms(RETRY_UNAVAILABLE_MS),
+            EngineError::Overloaded { what: millpond_runtime::OpenLimits::RESOURCE, limit } => {
+                Self::overloaded(
+                    "too many environments are in use for the server's file descriptors".to_owned(),
+                    limit,
+                )
+            }
             EngineError::Overloaded { what, limit } => {
                 Self::overloaded(format!("too many {what} are waiting"), limit)
             }

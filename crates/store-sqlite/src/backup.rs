@@ -154,7 +154,7 @@ impl Backup for NewBackup {
             return set(&connection, "journal_mode", "delete").map_err(before_commit(context));
         };
         // Read first: if the environment opens meanwhile, its records move from the log to the database.
-        let mark = self.shared.mark_of(&from);
+        let mark = self.shared.mark_of(&from)?;
         let redo_log = redo::read(&*self.shared.files, &from.path)?;
         let connection = from.open_reader(self.shared.settings.cache_other_kib)?;
         let mut copy = || {

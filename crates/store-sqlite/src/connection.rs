@@ -9,6 +9,7 @@ use std::time::Duration;
 use millpond_store::{StoreError, StoreErrorKind};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, Error, OpenFlags};
+use rustix::fs::{Access, access};
 
 use crate::error::before_commit;
 use crate::migrate::{self, Schema};
@@ -57,13 +58,29 @@ impl Database {
         };
         match self.connect(OpenFlags::SQLITE_OPEN_READ_WRITE | create) {
             Err(Error::SqliteFailure(failure, _))
-                if missing == Missing::IsLost && failure.code == rusqlite::ErrorCode::CannotOpen =>
+                if missing == Missing::IsLost
+                    && failure.code == rusqlite::ErrorCode::CannotOpen
+                    && !self.is_accessible() =>
             {
                 let context = format!("{} cannot be opened: is it lost?", self.path.display());
                 Err(StoreError::new(StoreErrorKind::Corrupt, context))
             }
             other => other.map_err(before_commit("opening a database")),
         }
+    }
+
+    /// Returns whether the file is in order, so that a failure to open it has another cause, such as a lack of
+    /// descriptors. It needs no descriptor itself.
+    fn is_accessible(&self) -> bool {
+        self.path.is_file() && access(&self.path, Access::READ_OK | Access::WRITE_OK).is_ok()
+    }
+
+    /// Returns whether the environment has never had tables. A first opening that failed can leave an empty file.
+    pub(crate) fn is_unused(&self, missing: Missing) -> Result<bool, StoreError> {
+        if missing == Missing::IsLost {
+            return Ok(false);
+        }
+        Ok(!self.path.exists() || migrate::layout_if_any(&self.open_reader(0)?, &self.path)?.is_none())
     }
 
     /// Opens a read-only connection.
@@ -124,6 +141,7 @@ impl Database {
         set(connection, "journal_mode", "wal").map_err(failed)?;
         set(connection, "synchronous", self.synchronous_text()).map_err(failed)?;
         set(connection, "cache_size", -i64::from(cache_kib)).map_err(failed)?;
+        crate::temporary::use_memory(connection).map_err(failed)?;
         // The previous writer may have stopped between a failed checkpoint and its repair.
         crate::backfill::rewind(connection).map_err(failed)?;
         Ok(layout)

@@ -3,12 +3,13 @@
 //! Deleting a running server's `lock` file lets a second server start. The two then fence each other: no data
 //! is lost, but both keep failing.
 
+use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::Path;
 
-use millpond_store::{StoreCause, StoreError, StoreErrorKind};
+use millpond_store::{FINDER_FILE, StoreCause, StoreError, StoreErrorKind};
 
 use crate::connection::sync_directory;
 use crate::error::of_file;
@@ -18,8 +19,8 @@ use crate::migrate::APPLICATION_ID;
 const FORMAT: &str = "millpond data directory, sqlite, layout 1\n";
 
 /// Entries allowed in a directory that is not initialized yet: leftovers of an interrupted creation, a new
-/// file system's `lost+found`, and backups that were kept when damaged data was removed.
-const HARMLESS: [&str; 4] = ["backups", "format.new", "lock", "lost+found"];
+/// file system's `lost+found`, backups that were kept when damaged data was removed, and the Finder's file.
+const HARMLESS: [&str; 5] = [FINDER_FILE, "backups", "format.new", "lock", "lost+found"];
 
 /// Subdirectories created before `format`. If empty, they are also leftovers of an interrupted creation.
 const FOLDERS: [&str; 2] = ["environments", "lineage"];
@@ -82,24 +83,37 @@ pub(crate) fn take_existing(path: &Path) -> Result<File, StoreError> {
     Err(StoreError::new(StoreErrorKind::Unavailable, context))
 }
 
-fn refuse_foreign(path: &Path) -> Result<(), StoreError> {
-    let context = format!("reading {}", path.display());
-    for entry in fs::read_dir(path).map_err(of_file(&context))? {
-        let entry = entry.map_err(of_file(&context))?;
-        let name = entry.file_name();
-        let is_empty = || fs::read_dir(entry.path()).is_ok_and(|mut entries| entries.next().is_none());
-        let is_unfinished = FOLDERS.iter().any(|folder| name == *folder) && is_empty();
+/// Returns an entry that keeps a directory from becoming a data directory, if it has one.
+///
+/// # Errors
+/// The directory cannot be read.
+pub fn foreign_entry(path: &Path) -> std::io::Result<Option<OsString>> {
+    for name in names_in(path)? {
+        let inner = path.join(&name);
+        let is_unfinished = FOLDERS.iter().any(|folder| name == *folder)
+            && inner.is_dir()
+            && names_in(&inner)?.iter().all(|name| name == FINDER_FILE);
         if !is_unfinished && !HARMLESS.iter().any(|harmless| name == *harmless) {
-            let lacking = if name == "environments" { ", but no catalogue.sqlite" } else { "" };
-            let context = format!(
-                "{} is not a Millpond data directory and not empty: it contains {}{lacking}",
-                path.display(),
-                name.to_string_lossy()
-            );
-            return Err(StoreError::new(StoreErrorKind::Corrupt, context));
+            return Ok(Some(name));
         }
     }
-    Ok(())
+    Ok(None)
+}
+
+fn names_in(path: &Path) -> std::io::Result<Vec<OsString>> {
+    fs::read_dir(path)?.map(|entry| Ok(entry?.file_name())).collect()
+}
+
+fn refuse_foreign(path: &Path) -> Result<(), StoreError> {
+    let found = foreign_entry(path).map_err(of_file(format!("reading {}", path.display())))?;
+    let Some(name) = found else { return Ok(()) };
+    let lacking = if name == "environments" { ", but no catalogue.sqlite" } else { "" };
+    let context = format!(
+        "{} is not a Millpond data directory and not empty: it contains {}{lacking}",
+        path.display(),
+        name.to_string_lossy()
+    );
+    Err(StoreError::new(StoreErrorKind::Corrupt, context))
 }
 
 fn lock(path: &Path) -> Result<File, StoreError> {
@@ -161,11 +175,13 @@ mod tests {
     #[test]
     fn an_interrupted_creation_is_completed() {
         type Step = fn(&Path) -> std::io::Result<()>;
-        let steps: [Step; 6] = [
+        let steps: [Step; 8] = [
+            |path| fs::write(path.join(".DS_Store"), ""),
             |path| fs::create_dir_all(path.join("backups/kept")),
             |path| fs::create_dir(path.join("lost+found")),
             |path| fs::write(path.join("lock"), ""),
             |path| fs::create_dir(path.join("environments")),
+            |path| fs::write(path.join("environments/.DS_Store"), ""),
             |path| fs::create_dir(path.join("lineage")),
             |path| fs::write(path.join("format.new"), &FORMAT[..9]),
         ];

@@ -2,6 +2,7 @@
 
 use millpond_store::{StoreError, StoreErrorKind};
 use rusqlite::{Error, ErrorCode, ffi};
+use rustix::io::Errno;
 
 /// Maps an error from a read or from before COMMIT, when nothing has been written.
 pub(crate) fn before_commit(context: &'static str) -> impl FnOnce(Error) -> StoreError {
@@ -14,13 +15,15 @@ pub(crate) fn before_commit(context: &'static str) -> impl FnOnce(Error) -> Stor
             Error::SqliteFailure(failure, _) => kind_of(failure.code),
             _ => StoreErrorKind::Corrupt,
         };
-        if error.sqlite_error_code() == Some(ErrorCode::ReadOnly) {
-            let context = format!(
-                "{context}: its file is read-only; check the owner and mode of the data directory's files"
-            );
-            return StoreError::new(kind, context).with_source(error);
-        }
-        StoreError::new(kind, context).with_source(error)
+        let advice = match error.sqlite_error_code() {
+            Some(ErrorCode::ReadOnly) => {
+                ": its file is read-only; check the owner and mode of the data directory's files"
+            }
+            // SQLite does not pass on the system's error.
+            Some(ErrorCode::CannotOpen) => " (check the limit on open files, and the files' permissions)",
+            _ => "",
+        };
+        StoreError::new(kind, format!("{context}{advice}")).with_source(error)
     }
 }
 
@@ -44,6 +47,11 @@ pub(crate) fn of_file(context: impl Into<String>) -> impl FnOnce(std::io::Error)
         };
         StoreError::new(kind, context).with_source(error)
     }
+}
+
+/// Returns whether the process or the system has reached its limit on open files.
+pub(crate) fn lacks_descriptors(error: &std::io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
 /// Like [`before_commit`], naming the file that could not be opened.

@@ -28,7 +28,7 @@ use crate::space::{FileSpace, Space, with_reserve};
 use crate::store::SqliteStore;
 use crate::takeover::take_over;
 use crate::writer::{SharedWriter, Writer};
-use crate::{directory, planted};
+use crate::{directory, planted, temporary};
 
 /// A [`StoreFactory`] backed by SQLite files in one data directory. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -83,6 +83,7 @@ impl SqliteFactory {
     /// data directory or its version is unsupported; `Full`.
     pub fn open(path: &Path, settings: SqliteSettings) -> Result<Self, StoreError> {
         let lock = directory::take(path)?;
+        temporary::use_directory(path);
         let catalogue =
             Database { path: path.join("catalogue.sqlite"), vfs: None, synchronous: settings.synchronous };
         let environments = path.join("environments");
@@ -167,8 +168,8 @@ impl SqliteFactory {
             synchronous: shared.settings.synchronous,
         };
         shared.recover_once(&database, &entry)?;
+        let mark = shared.marker_store.load(&entry.file)?;
         let connection = database.connect_writer(entry.missing)?;
-        let mark = shared.marker_store.load(&entry.file);
         let taken = database.prepare_writer(&connection, entry.missing, open.cache_kib).and_then(|layout| {
             // The log's statements are those of the layout that wrote it.
             shared.recover_redo_log(&database, &connection)?;
@@ -270,13 +271,13 @@ impl FactoryState {
             return Err(StoreError::new(StoreErrorKind::Unavailable, context));
         };
         let path = self.environments.join(format!("{}.sqlite", entry.file));
-        let is_there = entry.missing == Missing::IsLost || path.exists();
-        let synchronous = self.settings.synchronous;
-        Ok(is_there.then(|| Database { path, vfs: self.vfs.clone(), synchronous }))
+        let database = Database { path, vfs: self.vfs.clone(), synchronous: self.settings.synchronous };
+        Ok((!database.is_unused(entry.missing)?).then_some(database))
     }
 
-    pub(crate) fn mark_of(&self, database: &Database) -> Option<Mark> {
-        self.marker_store.load(database.path.file_stem()?.to_str()?)
+    pub(crate) fn mark_of(&self, database: &Database) -> Result<Option<Mark>, StoreError> {
+        let file = database.path.file_stem().and_then(|file| file.to_str());
+        file.map_or(Ok(None), |file| self.marker_store.load(file))
     }
 
     pub(crate) fn writer_of(&self, file: &str) -> Arc<SharedWriter> {

@@ -50,13 +50,14 @@ mod snapshot;
 mod space;
 mod store;
 mod takeover;
+mod temporary;
 mod trigger;
 mod usage;
 mod write;
 mod writer;
 
 pub use backup::UNFINISHED;
-pub use directory::has_catalogue;
+pub use directory::{foreign_entry, has_catalogue};
 pub use factory::SqliteFactory;
 pub use restore::SqliteBackup;
 pub use settings::{SqliteSettings, Synchronous};

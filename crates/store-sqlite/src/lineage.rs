@@ -22,7 +22,7 @@ use millpond_store::{Lineage, StoreError};
 use rusqlite::{Connection, Row};
 
 use crate::connection::sync_directory;
-use crate::error::{before_commit, of_file};
+use crate::error::{before_commit, lacks_descriptors, of_file};
 use crate::row;
 
 /// The tolerance between the write time that a marker records and that of its file. After a power
@@ -40,8 +40,9 @@ pub(crate) struct Mark {
 
 /// Storage for markers. `file` is an environment's random file name.
 pub(crate) trait MarkerStore: Send + Sync + std::fmt::Debug {
-    /// Reads a marker. Returns `None` if it is missing or cannot be trusted.
-    fn load(&self, file: &str) -> Option<Mark>;
+    /// Reads a marker. Returns `None` if it is missing or cannot be trusted. A lack of descriptors says nothing
+    /// about it, and is an error.
+    fn load(&self, file: &str) -> Result<Option<Mark>, StoreError>;
     /// Durably creates a marker as a new file, so that an older marker copied over it records the wrong file
     /// identity.
     fn begin(&self, file: &str, mark: &Mark) -> Result<Box<dyn Marker>, StoreError>;
@@ -189,21 +190,29 @@ fn identity(file: &Metadata) -> String {
     format!("{:020} {:020}", file.ino(), born.unwrap_or_default().as_nanos())
 }
 
+/// Parses a marker. Returns `None` if it is damaged, or was not written to this file.
+fn trusted_mark(text: &str, file: &Metadata) -> Option<Mark> {
+    let (lineage, rest) = text.strip_suffix('\n')?.split_once(' ')?;
+    let (commit, rest) = rest.split_once(' ')?;
+    let (written, itself) = rest.split_once(' ')?;
+    let mark = Mark { lineage: lineage.to_owned(), commit: CommitSequence(commit.parse().ok()?) };
+    (itself == identity(file) && is_written_at(file, written.parse().ok()?)).then_some(mark)
+}
+
 impl MarkerStore for MarkerFiles {
-    fn load(&self, file: &str) -> Option<Mark> {
+    fn load(&self, file: &str) -> Result<Option<Mark>, StoreError> {
         let path = self.directory.join(file);
-        let log = |error: &io::Error| {
+        let read =
+            || io::Result::Ok(trusted_mark(&std::fs::read_to_string(&path)?, &std::fs::metadata(&path)?));
+        read().or_else(|error| {
+            if lacks_descriptors(&error) {
+                return Err(of_file(format!("reading {}", path.display()))(error));
+            }
             if error.kind() != ErrorKind::NotFound {
                 tracing::warn!(%error, path = %path.display(), "cannot read the marker that detects restores");
             }
-        };
-        let text = std::fs::read_to_string(&path).inspect_err(log).ok()?;
-        let (lineage, rest) = text.strip_suffix('\n')?.split_once(' ')?;
-        let (commit, rest) = rest.split_once(' ')?;
-        let (written, itself) = rest.split_once(' ')?;
-        let mark = Mark { lineage: lineage.to_owned(), commit: CommitSequence(commit.parse().ok()?) };
-        let found = std::fs::metadata(&path).inspect_err(log).ok()?;
-        (itself == identity(&found) && is_written_at(&found, written.parse().ok()?)).then_some(mark)
+            Ok(None)
+        })
     }
 
     fn begin(&self, file: &str, mark: &Mark) -> Result<Box<dyn Marker>, StoreError> {
@@ -227,17 +236,17 @@ mod tests {
     fn a_marker_round_trips_and_a_copied_or_damaged_one_is_ignored() {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let marker_store = MarkerFiles::new(directory.path().to_owned());
-        assert_eq!(marker_store.load("a"), None);
+        assert_eq!(marker_store.load("a").unwrap(), None);
         let mut marker = marker_store.begin("a", &mark(0)).expect("it is written");
         marker.note(CommitSequence(u64::MAX));
-        assert_eq!(marker_store.load("a"), Some(mark(u64::MAX)));
+        assert_eq!(marker_store.load("a").unwrap(), Some(mark(u64::MAX)));
         marker.note(CommitSequence(7));
-        assert_eq!(marker_store.load("a"), Some(mark(7)));
+        assert_eq!(marker_store.load("a").unwrap(), Some(mark(7)));
 
         std::fs::copy(directory.path().join("a"), directory.path().join("b")).expect("it is copied");
-        assert_eq!(marker_store.load("b"), None, "a copy is not the file that it names");
+        assert_eq!(marker_store.load("b").unwrap(), None, "a copy is not the file that it names");
         std::fs::write(directory.path().join("a"), "0123").expect("it is damaged");
-        assert_eq!(marker_store.load("a"), None);
+        assert_eq!(marker_store.load("a").unwrap(), None);
     }
 
     #[test]
@@ -248,7 +257,7 @@ mod tests {
         let older = std::fs::read(directory.path().join("a")).expect("it is there");
         marker_store.begin("a", &mark(2)).expect("it is written");
         std::fs::write(directory.path().join("a"), older).expect("it is written over");
-        assert_eq!(marker_store.load("a"), None);
+        assert_eq!(marker_store.load("a").unwrap(), None);
     }
 
     #[test]
@@ -261,14 +270,14 @@ mod tests {
         marker.note(CommitSequence(2));
         marker.renew_at = Instant::now();
         marker.renew_if_due();
-        assert_eq!(marker_store.load("a"), Some(mark(2)));
+        assert_eq!(marker_store.load("a").unwrap(), Some(mark(2)));
         std::fs::write(&path, older).unwrap();
-        assert_eq!(marker_store.load("a"), None);
+        assert_eq!(marker_store.load("a").unwrap(), None);
 
         marker.note(CommitSequence(3));
         marker_store.begin("a", &mark(4)).unwrap();
         marker.renew();
-        assert_eq!(marker_store.load("a"), Some(mark(4)));
+        assert_eq!(marker_store.load("a").unwrap(), Some(mark(4)));
     }
 
     #[test]

@@ -121,7 +121,9 @@ impl Schema {
     /// Applies the steps after layout `from`, which is `None` for an empty database.
     pub(crate) fn migrate(self, connection: &Connection, from: Option<i64>) -> Result<(), StoreError> {
         let mut pending = STEPS.iter().zip(FIRST_LAYOUT..).filter(|(_, layout)| Some(*layout) > from);
-        let applied = pending.try_for_each(|(step, layout)| self.apply(connection, step, layout));
+        let applied = pending.try_for_each(|(step, layout)| {
+            crate::temporary::in_files(connection, || self.apply(connection, step, layout))
+        });
         applied.map_err(before_commit("migrating a database"))
     }
 

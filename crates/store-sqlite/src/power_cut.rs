@@ -226,10 +226,9 @@ fn lock(medium: &Mutex<Medium>) -> MutexGuard<'_, Medium> {
 
 /// Markers survive every power cut, so a lost commit shows up as a restore.
 impl MarkerStore for Disk {
-    fn load(&self, file: &str) -> Option<Mark> {
-        let medium = self.medium();
-        let (lineage, commit) = medium.marks.get(file)?;
-        Some(Mark { lineage: lineage.clone(), commit: CommitSequence(*commit) })
+    fn load(&self, file: &str) -> Result<Option<Mark>, StoreError> {
+        let found = self.medium().marks.get(file).cloned();
+        Ok(found.map(|(lineage, commit)| Mark { lineage, commit: CommitSequence(commit) }))
     }
 
     fn begin(&self, file: &str, mark: &Mark) -> Result<Box<dyn Marker>, StoreError> {

@@ -66,7 +66,7 @@ impl Shrinker {
             release_pages(connection, if is_busy { BUSY_STEP } else { IDLE_STEP }, u32::MAX)?;
         } else if live <= REBUILD_BYTES_MAX {
             set(connection, "auto_vacuum", INCREMENTAL)?;
-            connection.execute_batch("vacuum")?;
+            crate::temporary::in_files(connection, || connection.execute_batch("vacuum"))?;
         } else {
             return Ok(());
         }

@@ -24,7 +24,7 @@ use crate::recovery::FileSystem;
 use crate::restore::SqliteBackup;
 use crate::row::{CONTENT_COLUMNS, DEDUP_COLUMNS, DELIVERY_COLUMNS, QUEUE_COLUMNS};
 use crate::settings::Synchronous;
-use crate::{directory, record, redo, row, segment, trigger};
+use crate::{directory, record, redo, row, segment, temporary, trigger};
 
 /// The page cache size of a connection that reads each row once.
 const CACHE_KIB: u32 = 4 << 10;
@@ -48,6 +48,7 @@ impl SqliteSnapshots {
     /// `Unavailable` if the path is missing or in use by a server; `Corrupt` if it is neither a data
     /// directory nor a backup, or its version is unsupported.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
+        temporary::fall_back_to(path);
         if path.join(MANIFEST).exists() {
             return Ok(Self { place: Source::Backup(SqliteBackup::open(path)?) });
         }
@@ -82,11 +83,11 @@ impl Snapshots for SqliteSnapshots {
                     return Err(StoreError::new(StoreErrorKind::Unavailable, context));
                 };
                 let path = environments.join(format!("{}.sqlite", entry.file));
-                if entry.missing == Missing::Create && !path.exists() {
+                let database = Database { path: path.clone(), vfs: None, synchronous: Synchronous::Full };
+                if database.is_unused(entry.missing)? {
                     return Ok(Box::new(Empty(SnapshotHead::default())));
                 }
-                let database = Database { path: path.clone(), vfs: None, synchronous: Synchronous::Full };
-                let mark = MarkerFiles::new(environments.with_file_name("lineage")).load(&entry.file);
+                let mark = MarkerFiles::new(environments.with_file_name("lineage")).load(&entry.file)?;
                 let redo_log = redo::read(&FileSystem, &path)?;
                 (
                     crate::migrate::for_reading(database.open_reader(CACHE_KIB)?, &path, &redo_log)?,

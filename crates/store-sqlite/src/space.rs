@@ -3,8 +3,9 @@
 //! Deleting rows also needs space, which another process may have taken. A reserve file provides it. It is released in
 //! parts, each when a write has failed, so that the other process cannot take all of it too.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -63,7 +64,7 @@ pub(crate) struct FileSpace {
     reserve_bytes: u64,
     low_bytes: u64,
     low_permille: u64,
-    /// The size of the reserve file, locked while it changes.
+    /// The space that the reserve file holds, locked while it changes.
     held_bytes: Mutex<u64>,
     /// Whether the last attempt to create the reserve failed, so that the failure is logged once.
     has_failed: AtomicBool,
@@ -79,7 +80,7 @@ impl FileSpace {
             held_bytes: Mutex::new(0),
             has_failed: AtomicBool::new(false),
         };
-        let existing = fs::metadata(space.path()).map_or(0, |found| found.len());
+        let existing = fs::metadata(space.path()).map_or(0, |found| allocated_bytes(&found));
         // What is left of a reserve is kept: the disk may still be full.
         let mut held = space.held();
         *held = if existing > space.reserve_bytes { space.shrink_to(space.reserve_bytes) } else { existing };
@@ -148,11 +149,23 @@ impl Known {
     }
 }
 
-/// Gives a file real blocks. Where `fallocate` is not supported, as on NFS 3, it writes bytes that do not compress.
-fn allocate(mut file: File, bytes: u64) -> io::Result<()> {
+/// Returns the space that removing a file would free, which is less than its size if it is sparse.
+fn allocated_bytes(file: &Metadata) -> u64 {
+    file.len().min(file.blocks().saturating_mul(512))
+}
+
+/// Gives a file real blocks.
+fn allocate(file: File, bytes: u64) -> io::Result<()> {
     match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
-        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {}
-        other => return Ok(other?),
+        Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => fill_if_sparse(file, bytes),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Writes bytes that do not compress. NFS 3 does not support `fallocate`, and on ZFS it only sets the file's size.
+fn fill_if_sparse(mut file: File, bytes: u64) -> io::Result<()> {
+    if allocated_bytes(&file.metadata()?) >= bytes {
+        return Ok(());
     }
     let mut block = vec![0; 1 << 20];
     for _ in 0..bytes.div_ceil(block.len() as u64) {
@@ -196,8 +209,6 @@ impl Space for FileSpace {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::MetadataExt as _;
-
     use super::*;
 
     fn space(directory: &tempfile::TempDir, low_bytes: u64) -> FileSpace {
@@ -255,6 +266,25 @@ mod tests {
             fs::metadata(directory.path().join("reserve")).map(|found| found.len()).ok(),
             Some(1 << 20)
         );
+    }
+
+    #[test]
+    fn a_sparse_reserve_holds_no_space_and_is_filled() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("reserve");
+        let sparse = || {
+            let file = File::create(&path).unwrap();
+            file.set_len(1 << 20).unwrap();
+            file
+        };
+        let is_allocated = || fs::metadata(&path).unwrap().blocks() * 512 >= 1 << 20;
+        sparse();
+        assert!(!space(&directory, u64::MAX / 2).give_up_reserve(), "it has nothing to release");
+        sparse();
+        assert!(!space(&directory, 0).is_low(&Known::default()) && is_allocated());
+        // As after `fallocate` on ZFS.
+        fill_if_sparse(sparse(), 1 << 20).unwrap();
+        assert!(is_allocated());
     }
 
     #[test]

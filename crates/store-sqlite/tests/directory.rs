@@ -9,10 +9,10 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use millpond_rules::{RowKey, id::Sequence};
-use millpond_store::{Lineage, StoreErrorKind, StoreFactory};
+use millpond_store::{Lineage, Snapshots as _, StoreErrorKind, StoreFactory};
 use millpond_store_conformance::lifecycle::{Lifecycle, Run};
 use millpond_store_conformance::rows::{ENVIRONMENT, Owner, assert_fails, delivery, secret, trigger};
-use millpond_store_sqlite::{SqliteFactory, SqliteSettings, Synchronous};
+use millpond_store_sqlite::{SqliteFactory, SqliteSettings, SqliteSnapshots, Synchronous};
 
 fn settings() -> SqliteSettings {
     SqliteSettings {
@@ -352,6 +352,22 @@ fn a_missing_file_is_corruption_and_not_a_new_environment() {
     factory.set_next_due(ENVIRONMENT, None).expect("it is known");
     drop(factory);
     assert_eq!(open(directory.path()).due_environments(0, 10).expect("it is read"), [ENVIRONMENT]);
+}
+
+#[test]
+fn the_empty_file_of_a_failed_first_opening_is_not_damage() {
+    let (directory, backups) = (new_directory(), new_directory());
+    open(directory.path()).create_environment(ENVIRONMENT).unwrap();
+    let catalogue = rusqlite::Connection::open(directory.path().join("catalogue.sqlite")).unwrap();
+    let file: String = catalogue.query_row("select file from environment", [], |row| row.get(0)).unwrap();
+    drop(catalogue);
+    fs::write(directory.path().join(format!("environments/{file}.sqlite")), "").unwrap();
+
+    let mut snapshot = SqliteSnapshots::open(directory.path()).unwrap().snapshot(ENVIRONMENT).unwrap();
+    assert!(snapshot.next_page().unwrap().is_empty());
+    let mut backup = open(directory.path()).begin_backup(&backups.path().join("copy")).unwrap();
+    backup.copy_closed(ENVIRONMENT, &mut |_| {}).unwrap();
+    assert_eq!(backup.add(ENVIRONMENT).unwrap().counts.total(), 0);
 }
 
 #[test]

@@ -72,6 +72,9 @@ pub use outage::Outage;
 pub use servers::{Owner, ServerEntry, Servers, Standing};
 pub use snapshot::{PAGE_BYTES, PAGE_ROWS, RowCounts, RowKind, Snapshot, SnapshotHead, Snapshots, StoredRow};
 
+/// The file that macOS's Finder adds to each directory that it shows. It never counts as a directory's content.
+pub const FINDER_FILE: &str = ".DS_Store";
+
 /// The state loaded when an environment is opened.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Opened {

@@ -212,6 +212,7 @@ fn a_directory_is_judged_as_a_server_would_and_left_unchanged() {
     for name in ["backups", "environments", "lineage", "lost+found"] {
         fs::create_dir_all(data.join(name)).unwrap();
     }
+    fs::write(data.join(".DS_Store"), "").unwrap();
     Report::of_directory(&data).shows("directory", "ok", "no data yet");
     let server = Server::start(&data);
     Report::of_directory(&data).shows("directory", "ok", "a Millpond data directory");

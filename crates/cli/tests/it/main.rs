@@ -12,6 +12,7 @@ mod container;
 mod database;
 mod demo;
 mod deploys;
+mod descriptors;
 mod doctor;
 mod documents;
 mod events;

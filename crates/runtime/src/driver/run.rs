@@ -109,6 +109,11 @@ impl Slot {
             self.refuse_all(shared, state, &not_found());
         } else if self.is_leaving() || !shared.factory.owns(&self.name) {
             self.refuse_all(shared, state, &not_owned());
+        } else if is_due
+            && matches!(state.phase, Phase::Closed)
+            && let Err(error) = shared.check_room_to_open(self)
+        {
+            self.refuse_all(shared, state, &error);
         } else if is_due && !self.open_environment(shared, state) {
             shared.forget_deleted(&self.name);
             self.refuse_all(shared, state, &not_found());

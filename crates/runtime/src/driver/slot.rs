@@ -378,6 +378,11 @@ impl Slot {
 
     /// Runs the slot on a thread that took it from the run queue.
     pub(crate) fn run_queued(self: &Arc<Self>) {
+        if !self.is_open()
+            && let Some(shared) = self.shared.upgrade()
+        {
+            shared.make_room_to_open();
+        }
         if self.turn.take_queued() {
             self.run_turns();
         }

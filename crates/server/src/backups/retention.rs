@@ -7,6 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
+use millpond_store::FINDER_FILE;
 use serde::{Deserialize, Serialize};
 
 /// How many of its own backups a server keeps.
@@ -75,7 +76,7 @@ impl BackupRetention {
 
 impl Entry {
     fn is_complete(&self) -> bool {
-        self.files.iter().all(|name| self.directory.join(name).exists())
+        self.files.iter().all(|name| name == Path::new(FINDER_FILE) || self.directory.join(name).exists())
     }
 
     /// Deletes nothing if the backup has been added to, or replaced by a link. The next backup continues an
@@ -83,7 +84,8 @@ impl Entry {
     fn delete(&self) -> io::Result<()> {
         let is_directory = fs::symlink_metadata(&self.directory)?.is_dir();
         let found = files_in(&self.directory)?;
-        if !is_directory || found.iter().any(|name| !self.files.contains(name)) {
+        let is_foreign = |name: &PathBuf| name != Path::new(FINDER_FILE) && !self.files.contains(name);
+        if !is_directory || found.iter().any(is_foreign) {
             return Err(io::Error::other("it is a link, or has files that the server did not write"));
         }
         found.iter().try_for_each(|name| fs::remove_file(self.directory.join(name)))?;
@@ -148,6 +150,14 @@ mod tests {
         std::os::unix::fs::symlink(disk.path("f"), disk.path("b")).expect("it is linked");
         assert_eq!(disk.back_up("c", &[], 1), "abcf");
         assert!(disk.path("a/backup.json").exists() && disk.path("f/backup.json").exists());
+    }
+
+    #[test]
+    fn a_backup_that_the_finder_has_shown_is_deleted() {
+        let disk = Disk::new();
+        disk.back_up("a", &[], 1);
+        fs::write(disk.path("a/.DS_Store"), "").expect("it is written");
+        assert_eq!(disk.back_up("b", &[], 1), "b");
     }
 
     #[test]

@@ -147,9 +147,13 @@ fn execute_first(
     ])
 }
 
+/// The maximum number of rows that one statement deletes. SQLite holds a copy of each page that it changes in memory.
+const STATEMENT_ROWS_MAX: usize = 256;
+
 /// Deletes deliveries and messages, with one pair of statements for each range of consecutive sequences.
 fn remove_runs(recorder: &mut Recorder<'_>, sorted: &[Sequence]) -> Result<bool, Error> {
-    for run in sorted.chunk_by(|before, after| before.next() == *after) {
+    let runs = sorted.chunk_by(|before, after| before.next() == *after);
+    for run in runs.flat_map(|run| run.chunks(STATEMENT_ROWS_MAX)) {
         let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
         let bounds = [first, last].map(|sequence| Value::Integer(sequence.0.cast_signed()));
         if recorder.execute("delete from delivery where sequence between ?1 and ?2", &bounds)? != run.len() {

@@ -8,12 +8,9 @@ use std::path::Path;
 use rustix::fs::{Access, access, statvfs};
 use walkdir::WalkDir;
 
-use crate::wiring::{Finding, SqliteSettings, has_catalogue};
+use crate::wiring::{Finding, SqliteSettings, foreign_entry, has_catalogue};
 
 const FORMAT: &str = "millpond data directory, sqlite, layout 1\n";
-/// The entries that a server accepts in a directory without a format, and those that it accepts if they are empty.
-const HARMLESS: [&str; 4] = ["backups", "format.new", "lock", "lost+found"];
-const FOLDERS: [&str; 2] = ["environments", "lineage"];
 
 pub(super) fn examine(path: &Path) -> Vec<Finding> {
     // A server creates what is missing.
@@ -44,23 +41,17 @@ fn contents(path: &Path) -> io::Result<Finding> {
         Err(_) if has_catalogue(path) => return Ok(Finding::ok("directory", "restored Millpond databases")),
         Err(_) => {}
     }
-    for entry in fs::read_dir(path)? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        let is_unfinished = FOLDERS.contains(&&*name) && fs::read_dir(path.join(&name))?.next().is_none();
-        if !is_unfinished && !HARMLESS.contains(&&*name) {
-            let detail = format!("it is not a Millpond data directory and not empty: it contains {name}");
-            return Ok(Finding::error(
-                "directory",
-                detail,
-                "use an empty directory; for a backup, run `millpond restore`",
-            ));
-        }
+    if let Some(name) = foreign_entry(path)? {
+        let detail =
+            format!("it is not a Millpond data directory and not empty: it contains {}", name.display());
+        let remedy = "use an empty directory; for a backup, run `millpond restore`";
+        return Ok(Finding::error("directory", detail, remedy));
     }
     Ok(Finding::ok("directory", "it has no data yet"))
 }
 
 fn privileges(path: &Path, existing: &Path) -> Finding {
-    let written = FOLDERS.into_iter().chain(["catalogue.sqlite", "lock"]);
+    let written = ["environments", "lineage", "catalogue.sqlite", "lock"].into_iter();
     let entries =
         written.flat_map(|name| WalkDir::new(path.join(name))).flatten().map(walkdir::DirEntry::into_path);
     for file in std::iter::once(existing.to_owned()).chain(entries) {

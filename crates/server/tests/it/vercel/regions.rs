@@ -83,7 +83,10 @@ async fn region(
     settings.environment.core.messages = messages.unwrap_or(u64::MAX);
     let engine = Engine::start_with_overrides(
         settings,
-        millpond_runtime::Overrides { environments: [regions.holding_environment()].into(), paused: false },
+        millpond_runtime::Overrides {
+            environments: [regions.holding_environment()].into(),
+            ..Default::default()
+        },
         store,
         clock,
     );
