@@ -3,6 +3,65 @@
 groups:
   - name: millpond
     rules:
+      # These two assume that the scrape job is named millpond.
+      - alert: MillpondDown
+        expr: up{job="millpond"} == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} does not respond to scrapes"
+          description: The server is down or unreachable, or refuses the scrape's key. No other rule can fire for it.
+
+      - alert: MillpondAbsent
+        expr: absent(up{job="millpond"})
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Prometheus has no Millpond server to scrape
+          description: Service discovery finds no server, or the scrape job has another name.
+
+      # The range bridges the moments in which a server is ready again to test its store.
+      - alert: MillpondEnvironmentStalled
+        expr: max by (instance, environment) (max_over_time(millpond_environment_unhealthy{state="stalled"}[1m])) == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.environment }} is stalled: its store hangs or keeps failing"
+          description: Run "millpond doctor" for the cause, and check the disk or the database's locks. A restart does not help.
+
+      - alert: MillpondEnvironmentFailed
+        expr: max_over_time(millpond_environment_unhealthy{state="failed", cause!="full"}[1m]) == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.environment }} has failed: {{ $labels.cause }}"
+          description: Run "millpond doctor" for the remedy. The server log has the error.
+
+      # These two series are absent before the first loss, so increase() would miss it.
+      - alert: MillpondCommitsLost
+        expr: |
+          millpond_environment_commits_lost_total
+            unless millpond_environment_commits_lost_total == millpond_environment_commits_lost_total offset 1h
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.environment }}: {{ $value }} acknowledged commits are missing"
+          description: A -redo or -wal file was damaged or deleted, or an older database was put in place. Check the disk, and have producers resend.
+
+      - alert: MillpondCommandsSetAside
+        expr: |
+          millpond_environment_commands_set_aside_total
+            unless millpond_environment_commands_set_aside_total == millpond_environment_commands_set_aside_total offset 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.environment }}: {{ $value }} unreadable SQL commands were set aside"
+          description: Run "millpond doctor --database-url URL", which shows how to read and delete them.
+
       - alert: MillpondStoreFailed
         expr: millpond_environments{state="failed"} > 0
         for: 1m
@@ -13,7 +72,7 @@ groups:
           description: Requests fail with storage_unavailable or storage_corrupt. See the server log for the cause.
 
       - alert: MillpondDiskFull
-        expr: max by (instance, environment) (millpond_environment_space_low) == 1
+        expr: max by (instance, environment) (millpond_environment_space_low == 1 or millpond_environment_unhealthy{cause="full"})
         for: 1m
         labels:
           severity: critical

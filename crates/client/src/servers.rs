@@ -28,6 +28,36 @@ pub struct ServerList {
     /// Whether the server was started with `--paused`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
+    /// The responding server's environments that are stalled or have failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<EnvironmentProblem>,
+    /// The acknowledged writes that the responding server has found it cannot apply, since it started.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<EnvironmentLoss>,
+}
+
+/// An environment that is stalled or has failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EnvironmentProblem {
+    /// Its full name.
+    pub environment: String,
+    /// `stalled` or `failed`.
+    pub state: String,
+    /// The reason, such as `write_hangs`, `locked` or `full`.
+    pub cause: String,
+}
+
+/// The losses of one kind in an environment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EnvironmentLoss {
+    /// Its full name.
+    pub environment: String,
+    /// `commits_lost`, or `commands_set_aside` for unreadable commands from SQL.
+    pub kind: String,
+    /// The number of commits or commands.
+    pub count: u64,
 }
 
 /// A running server.

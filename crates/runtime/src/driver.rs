@@ -1,4 +1,4 @@
-//! Runs environments on shared pools of apply, writer and reader threads, plus one timer thread.
+//! Runs environments on shared pools of apply, writer and reader threads, plus a timer and a monitor thread.
 //!
 //! Each environment has a slot (`driver/slot.rs`) that one thread at a time can run. A thread that submits
 //! work to an idle slot runs it immediately. Otherwise the thread already running the slot picks the work up.
@@ -10,6 +10,7 @@ mod clock_check;
 mod conditions;
 mod counters;
 mod in_place;
+mod monitor;
 mod open;
 mod open_limits;
 mod pools;
@@ -123,6 +124,7 @@ impl Shared {
         });
         pools.spawn(&settings);
         timer::spawn(&shared);
+        monitor::spawn(&shared);
         let weak = Arc::downgrade(&shared);
         shared.factory.watch(Arc::new(move |environment: &str| {
             if let Some(shared) = weak.upgrade() {
@@ -265,6 +267,7 @@ impl Shared {
     }
 
     pub(crate) fn nudge(self: &Arc<Self>) {
+        self.log_problems();
         timer::look_after_slots(self);
         for slot in self.slots() {
             slot.run_soon();

@@ -18,6 +18,7 @@ mod contents;
 mod driver;
 pub mod environment;
 mod error;
+mod health;
 pub mod histogram;
 mod oversized;
 mod receipt;
@@ -31,7 +32,7 @@ use millpond_rules::alert::AlertDispatch;
 use millpond_rules::command::Idempotency;
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, QueueReading, Rejection};
-use millpond_store::{AccessKey, BackedUp, StoreFactory, VacuumBlocker};
+use millpond_store::{AccessKey, BackedUp, Loss, StoreFactory, VacuumBlocker};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 pub use answer::Answer;
@@ -46,6 +47,7 @@ pub use driver::{
 };
 pub use environment::PushNotice;
 pub use error::EngineError;
+pub use health::{Cause, Problem, STALL_AFTER};
 pub use receipt::{Pin, Receipt};
 pub use reset_clock::reset_clock;
 pub use settings::{EngineSettings, OpenLimits, Overrides};
@@ -269,10 +271,16 @@ impl Engine {
         self.shared.stats()
     }
 
-    /// Returns whether the store of any environment keeps failing to open, although it is neither full nor corrupt.
+    /// Returns the environments that are stalled or have failed, ordered by name. It never waits for a store.
     #[must_use]
-    pub fn has_unavailable_store(&self) -> bool {
-        self.shared.slots().iter().any(|slot| slot.is_unavailable())
+    pub fn problems(&self) -> Vec<Problem> {
+        self.shared.problems()
+    }
+
+    /// Returns the acknowledged writes that the store has found it cannot apply. It never waits for the store.
+    #[must_use]
+    pub fn losses(&self) -> Vec<Loss> {
+        self.shared.factory.losses()
     }
 
     /// Returns whether an environment's store has failed and has not been reopened.

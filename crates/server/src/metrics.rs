@@ -7,6 +7,7 @@
 //! | `http` | request and connection counters |
 //! | `queues` | queue statistics, collected on each scrape |
 //! | `details` | groups, job queues and schedules, collected on each scrape |
+//! | `health` | stalled and failed environments, and lost data |
 //! | `limits` | named limits, collected with the details |
 //! | `pushes` | push statistics by trigger |
 //! | `process` | process statistics |
@@ -15,6 +16,7 @@
 //! bounded number of queues at a time.
 
 mod details;
+mod health;
 pub(crate) mod http;
 mod limits;
 mod names;
@@ -82,6 +84,7 @@ impl Metrics {
             if reach.is_limited() {
                 return text.finish();
             }
+            health::write(&engine, &parent, &mut text);
             pushes::write(pushes.as_deref(), &parent, most, engine.now(), &mut text);
             if parent.is_server() {
                 text.begin(&names::BUILD_INFO);

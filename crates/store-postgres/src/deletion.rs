@@ -57,6 +57,8 @@ pub(crate) fn remove_rows(session: &Session, stop: impl Fn() -> bool) -> Result<
                 }
             }
         }
+        // The commands that were set aside.
+        session.query("delete from intake where environment = $1", &[&-number], context)?;
         // The types hold the environment's grants; see `grant_environment`.
         let sql = "select nullif(concat_ws(', ', environment_type($1), sender_type($1)), '')";
         let granted = session.query(sql, &[&number], context)?;

@@ -4,6 +4,7 @@
 //! statement stays on a connection that a pooler shares with the application.
 
 mod activity;
+mod blocked;
 mod connections;
 mod finding;
 mod setup;
@@ -54,6 +55,8 @@ pub fn examine_database(
     run("schema", &|| setup::migrations(session, schema))?;
     run("durability", &|| setup::durability(session))?;
     run("vacuum", &|| activity::vacuum(session))?;
+    run("locks", &|| blocked::locks(session, schema))?;
+    run("intake", &|| blocked::set_aside(session, schema))?;
     run("pg_boss", &|| setup::pg_boss_tables(session))?;
     let owners = unless_lost(read_only(session, || activity::owners(session, schema)))?;
     let has_owner = owners.iter().flatten().any(activity::Owner::holds_lease);

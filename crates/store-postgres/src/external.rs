@@ -7,8 +7,7 @@
 //!
 //! - Rows restored from a dump into a cluster with lower transaction IDs can be applied after rows sent there
 //!   before the server's first start.
-//! - A row made undecodable by manual editing stops its environment until it is deleted. The log reports
-//!   this; `/healthz` does not.
+//! - An undecodable row is set aside (`external/set_aside.rs`), and the rest of its transaction is applied.
 //! - Reuse of command numbers after a database crash is tested on PostgreSQL 15 and later. It could not be
 //!   reproduced on 14 in 120 crashes.
 
@@ -30,12 +29,14 @@ use crate::row::{get, known, time, unsigned};
 
 mod claims;
 mod reach;
+mod set_aside;
 mod together;
 
 pub(crate) use claims::Claims;
 #[cfg(test)]
 pub(crate) use claims::{CLAIM, CLAIMED};
 pub(crate) use reach::{HORIZON, Horizon, Reach, Reached};
+pub(crate) use set_aside::set_aside;
 pub(crate) use together::{REST, REST_MAX, SIZE, fits, of_transaction};
 
 /// Whether the rows before this one weigh less than 4 MiB. A job command weighs four times its size, plus 1 KiB
@@ -52,7 +53,7 @@ macro_rules! within_budget {
     };
 }
 
-/// The intake columns that [`commands`] decodes, in order.
+/// The intake columns that [`command`] decodes, in order.
 macro_rules! intake_columns {
     () => {
         intake_columns!("true")
@@ -158,12 +159,8 @@ pub(crate) fn fitting(rows: &[Row]) -> Result<usize, StoreError> {
     Ok(rows.len())
 }
 
-/// Decodes the commands of a page.
-pub(crate) fn commands(rows: &[Row]) -> Result<Vec<External>, StoreError> {
-    rows.iter().map(command).collect()
-}
-
-fn command(row: &Row) -> Result<External, StoreError> {
+/// Decodes a row of a page.
+pub(crate) fn command(row: &Row) -> Result<External, StoreError> {
     let command = match get::<i16>(row, 2)? {
         0 => ExternalCommand::Send(Box::new(send(row)?)),
         1 => {
@@ -241,8 +238,7 @@ fn lease(row: &Row) -> Result<LeaseRef, StoreError> {
     })
 }
 
-/// Reads a duration. A negative one counts as zero, because an undecodable row would stop its environment
-/// permanently.
+/// Reads a duration. A negative one counts as zero.
 fn millis(row: &Row, column: usize) -> Result<Option<Duration>, StoreError> {
     Ok(get::<Option<i64>>(row, column)?.map(|millis| Duration::from_millis(millis.max(0).cast_unsigned())))
 }

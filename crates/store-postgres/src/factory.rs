@@ -9,8 +9,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use millpond_store::{
-    AccessKey, Backup, Opened, Store, StoreError, StoreErrorKind, StoreFactory, StoreStats, VacuumBlocker,
-    Wake,
+    AccessKey, Backup, Loss, Losses, Opened, Store, StoreError, StoreErrorKind, StoreFactory, StoreStats,
+    VacuumBlocker, Wake,
 };
 
 use crate::connection::Target;
@@ -59,6 +59,7 @@ pub(crate) struct FactoryState {
     watching: Mutex<Option<JoinHandle<()>>>,
     pub(crate) upkeep: Arc<Upkeep>,
     vacuuming: Option<JoinHandle<()>>,
+    pub(crate) losses: Losses,
 }
 
 struct Waker(Wake);
@@ -139,6 +140,7 @@ impl PostgresFactory {
             watching: Mutex::default(),
             upkeep: Arc::default(),
             vacuuming: None,
+            losses: Losses::default(),
         };
         let timeout =
             if is_behind { schema::STATEMENT_TIMEOUT } else { shared.pool.settings().answer_timeout };
@@ -287,6 +289,10 @@ impl StoreFactory for PostgresFactory {
 
     fn vacuum_blocker(&self) -> Option<VacuumBlocker> {
         self.shared.upkeep.blocker().clone()
+    }
+
+    fn losses(&self) -> Vec<Loss> {
+        self.shared.losses.list()
     }
 
     fn database_id(&self) -> Option<String> {

@@ -350,6 +350,13 @@ impl StoreReader for PostgresReader {
             // delivered in between.
             return Ok(ExternalPage { snapshot, commands: Vec::new(), more: true, is_shared: true });
         }
-        Ok(ExternalPage { snapshot, commands: external::commands(&rows)?, more, is_shared: true })
+        let mut commands = Vec::with_capacity(rows.len());
+        for row in &rows {
+            match external::command(row) {
+                Ok(command) => commands.push(command),
+                Err(error) => external::set_aside(&self.shared, self.environment, row, &error)?,
+            }
+        }
+        Ok(ExternalPage { snapshot, commands, more, is_shared: true })
     }
 }

@@ -10,7 +10,9 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use millpond_store::{AccessKey, Backup, Opened, Store, StoreError, StoreErrorKind, StoreFactory};
+use millpond_store::{
+    AccessKey, Backup, Loss, LossKind, Losses, Opened, Store, StoreError, StoreErrorKind, StoreFactory,
+};
 use rusqlite::Connection;
 
 use crate::backfill::{self, Mode};
@@ -56,6 +58,9 @@ pub(crate) struct FactoryState {
     pub(crate) writers: Mutex<HashMap<String, Weak<SharedWriter>>>,
     /// The files whose WAL holds nothing that a failure or an earlier process left unflushed.
     pub(crate) recovered: Mutex<HashSet<String>>,
+    /// The environments that are being migrated. Unlike `open`, it is never locked during I/O.
+    pub(crate) migrating: Mutex<HashSet<String>>,
+    pub(crate) losses: Losses,
     pub(crate) _lock: Option<File>,
 }
 
@@ -104,6 +109,8 @@ impl SqliteFactory {
             unresolved: Mutex::default(),
             writers: Mutex::default(),
             recovered: Mutex::default(),
+            migrating: Mutex::default(),
+            losses: Losses::default(),
             _lock: Some(lock),
             settings,
         };
@@ -173,7 +180,7 @@ impl SqliteFactory {
         let taken = database.prepare_writer(&connection, entry.missing, open.cache_kib).and_then(|layout| {
             // The log's statements are those of the layout that wrote it.
             shared.recover_redo_log(&database, &connection)?;
-            Schema::Environment.migrate(&connection, layout)?;
+            shared.migrate(name, &connection, layout)?;
             take_over(&connection, mark.as_ref(), shared.settings.assume_restart)
         });
         let taken = match taken {
@@ -190,6 +197,7 @@ impl SqliteFactory {
                 commits,
                 "acknowledged commits are missing. {MISSING_COMMITS_ADVICE}"
             );
+            shared.losses.add(name, LossKind::CommitsLost, commits);
         }
         make_names_durable(&database, &*shared.files)?;
         shared.check_recovery(&entry.file, &connection)?;
@@ -258,6 +266,14 @@ impl StoreFactory for SqliteFactory {
         Ok(due)
     }
 
+    fn is_migrating(&self, environment: &str) -> bool {
+        self.shared.migrating().contains(environment)
+    }
+
+    fn losses(&self) -> Vec<Loss> {
+        self.shared.losses.list()
+    }
+
     fn begin_backup(&self, to: &Path) -> Result<Box<dyn Backup>, StoreError> {
         Ok(Box::new(NewBackup::begin(Arc::clone(&self.shared), to)?))
     }
@@ -289,6 +305,20 @@ impl FactoryState {
         let writer = Arc::default();
         writers.insert(file.to_owned(), Arc::downgrade(&writer));
         writer
+    }
+
+    /// Migrates a database. Creating an empty one is quick, and does not count as a migration.
+    fn migrate(&self, name: &str, connection: &Connection, layout: Option<i64>) -> Result<(), StoreError> {
+        if layout.is_some() {
+            self.migrating().insert(name.to_owned());
+        }
+        let migrated = Schema::Environment.migrate(connection, layout);
+        self.migrating().remove(name);
+        migrated
+    }
+
+    fn migrating(&self) -> MutexGuard<'_, HashSet<String>> {
+        self.migrating.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn recover_redo_log(&self, database: &Database, connection: &Connection) -> Result<(), StoreError> {

@@ -119,6 +119,8 @@ impl Disk {
             unresolved: Mutex::default(),
             writers: Mutex::default(),
             recovered: Mutex::default(),
+            migrating: Mutex::default(),
+            losses: millpond_store::Losses::default(),
             _lock: None,
             settings,
         }))

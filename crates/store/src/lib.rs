@@ -47,6 +47,7 @@ mod backup;
 pub mod blocking;
 pub mod checksum;
 mod error;
+mod loss;
 mod memory;
 mod outage;
 pub mod persisted;
@@ -67,6 +68,7 @@ use millpond_rules::{ChangeSet, External, LowWater, Page, RowKey, Rows, Scan};
 pub use access_key::AccessKey;
 pub use backup::{BackedUp, Backup, CopyProgress};
 pub use error::{StoreCause, StoreError, StoreErrorKind};
+pub use loss::{Loss, LossKind, Losses};
 pub use memory::{AppTransactionError, MemoryAppTransaction, MemoryDisk, MemoryDump, MemoryStore};
 pub use outage::Outage;
 pub use servers::{Owner, ServerEntry, Servers, Standing};
@@ -404,6 +406,16 @@ pub trait StoreFactory: Send + Sync {
     /// Returns what blocked vacuum at the last check, from memory.
     fn vacuum_blocker(&self) -> Option<VacuumBlocker> {
         None
+    }
+
+    /// Returns whether [`StoreFactory::open`] is migrating the environment now, which can take long. It never blocks.
+    fn is_migrating(&self, _environment: &str) -> bool {
+        false
+    }
+
+    /// Returns the losses that this factory has found since it was opened. It never blocks.
+    fn losses(&self) -> Vec<Loss> {
+        Vec::new()
     }
 
     /// Starts a backup in a directory that must not exist yet.

@@ -1,15 +1,39 @@
-//! The servers that share a PostgreSQL schema.
+//! The servers that share a PostgreSQL schema, and the problems of their environments.
 
 use serde_json::{Value, json};
 
-use crate::json_schema::{about, answer, answer_with, component, integer, time, words};
+use crate::json_schema::{about, answer, answer_with, array, component, integer, string, time, words};
 
 pub(super) fn all() -> Vec<(&'static str, Value)> {
-    vec![("Server", server()), ("ServerList", list())]
+    vec![
+        ("EnvironmentLoss", loss()),
+        ("EnvironmentProblem", problem()),
+        ("Server", server()),
+        ("ServerList", list()),
+    ]
+}
+
+fn problem() -> Value {
+    let cause = "Such as `write_hangs`, `locked` or `full`. docs/operations/monitoring.md lists every cause.";
+    answer(vec![
+        ("environment", string()),
+        ("state", words(["stalled", "failed"])),
+        ("cause", about(string(), cause)),
+    ])
+}
+
+fn loss() -> Value {
+    answer(vec![
+        ("environment", string()),
+        (
+            "kind",
+            about(string(), "`commits_lost`, or `commands_set_aside` for unreadable commands from SQL."),
+        ),
+        ("count", json!({ "type": "integer", "minimum": 1 })),
+    ])
 }
 
 fn server() -> Value {
-    let string = || json!({ "type": "string" });
     answer(vec![
         ("server_id", about(string(), "Unique to one run of the server.")),
         ("process", about(string(), "The host name and process id.")),
@@ -42,8 +66,17 @@ fn list() -> Value {
     let owner =
         about(json!({ "type": "string" }), "The id of the environment's owner. Absent if it has none.");
     let paused = about(json!({ "type": "boolean" }), "Present if the server was started with `--paused`.");
+    let problems =
+        "The responding server's environments that are stalled or have failed. Absent if all are fine.";
+    let losses = "The acknowledged writes that it has found it cannot apply, since it started. Absent if there are none.";
     answer_with(
         always,
-        vec![("owner_id", owner), ("paused", paused), ("synchronous_standbys", about(count(), standbys))],
+        vec![
+            ("owner_id", owner),
+            ("paused", paused),
+            ("synchronous_standbys", about(count(), standbys)),
+            ("problems", about(array(component("EnvironmentProblem")), problems)),
+            ("losses", about(array(component("EnvironmentLoss")), losses)),
+        ],
     )
 }

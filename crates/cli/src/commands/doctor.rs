@@ -4,6 +4,7 @@
 //! the wrong option.
 
 mod directory;
+mod environments;
 mod server;
 
 use std::path::PathBuf;

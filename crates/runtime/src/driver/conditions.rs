@@ -10,6 +10,7 @@ use crate::LOG_TARGET;
 use crate::clock::Reading;
 use crate::driver::lock;
 use crate::driver::slot::{Phase, Slot, State};
+use crate::health::Cause;
 
 /// How long space counts as exhausted after a commit that did not fit. Background work would otherwise repeat that
 /// commit as soon as the environment reopens, and keep failing the requests that could free space.
@@ -33,6 +34,10 @@ impl Slot {
         let is_low = match stats {
             Ok(stats) => stats.space_low,
             Err(error) => {
+                // Commits can succeed despite any other error here, and report it themselves if they do not.
+                if Cause::of(&error) == Cause::Damaged {
+                    self.health.note_failure(Cause::Damaged, now);
+                }
                 if let Some(lasted) = outage.failed(now) {
                     tracing::warn!(target: LOG_TARGET, environment = %self.name, error = error.detail(), ?lasted, "the store's maintenance failed; cannot check free space");
                 }
@@ -68,6 +73,7 @@ impl Slot {
             _ => {}
         }
         open.environment.set_space_exhausted(space.is_exhausted);
+        self.health.note_space(space.is_low || space.is_exhausted, space.measured_at);
     }
 
     /// Logs a reminder every minute while the environment's time is ahead of the wall clock.

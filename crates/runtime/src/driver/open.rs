@@ -1,7 +1,7 @@
 //! Opens and closes a slot's environment, and reopens it after a failure.
 //!
-//! A caller's thread may be the one that closes a failed store, and then blocks for the commit in flight.
-//! Readers of a newly opened environment can also block for one commit.
+//! Only apply threads open a store, or wait for the commit in flight of a failed one. Readers of a newly opened
+//! environment can block for one commit.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,6 +17,7 @@ use crate::commit::CommitFailure;
 use crate::driver::slot::{Failed, Failure, OpenEnvironment, Phase, Slot, State};
 use crate::driver::{Shared, lock, unavailable};
 use crate::environment::{Doubt, Environment, Leftovers, PushNotice};
+use crate::health::Cause;
 use crate::{CLOCKS_DISAGREE, EngineError, LOG_TARGET};
 
 /// The initial backoff before reopening a store. It doubles up to `REOPEN_WAIT_MAX`.
@@ -33,6 +34,7 @@ impl Slot {
             _ => None,
         };
         state.opening += 1;
+        let _running = self.watch(Cause::OpenHangs);
         let hold = shared.factory.hold();
         let with_records = |(mut store, opened): (Box<dyn Store>, Opened)| {
             Ok((store.records()?, store.last_retry_key()?, store, opened))
@@ -123,7 +125,7 @@ impl Slot {
             error: EngineError::ShuttingDown,
         });
         failed.attempts += 1;
-        self.set_unavailable(failed.attempts > 1 && error.kind == StoreErrorKind::Unavailable);
+        self.health.note_unopenable(error, failed.attempts, failed.since);
         failed.retry_at = now + reopen_wait(failed.attempts, now);
         failed.error = unavailable(error);
         if let Some(lasted) = failed.outage.failed(now) {
@@ -132,6 +134,19 @@ impl Slot {
         }
         state.phase = Phase::Failed(Box::new(failed));
         self.set_failed(true);
+    }
+
+    /// Handles a failure now, or on an apply thread if that would wait for a write. Either way, another turn follows.
+    pub(super) fn fail_soon(self: &Arc<Self>, shared: &Shared, state: &mut State, failure: Failure) {
+        let is_writing = self.store.try_lock().is_err();
+        if is_writing {
+            self.set_failed(true);
+            self.set_open(false);
+            state.postponed = Some(failure);
+        } else {
+            self.fail(shared, state, failure);
+        }
+        self.queue();
     }
 
     /// Handles a failure: discards the in-memory state, fails the affected requests and schedules a reopen.
@@ -145,6 +160,7 @@ impl Slot {
         self.enough.store(0, Ordering::SeqCst);
         *lock(&self.store) = None;
         lock(&self.readers).clear();
+        let is_panic = matches!(failure, Failure::Panic);
         let (doubt, unknown, error) = match failure {
             Failure::Commit(CommitFailure { unknown, error }) => (Doubt::First, unknown, error),
             Failure::Read(error) => (Doubt::All, true, error),
@@ -154,10 +170,12 @@ impl Slot {
                 StoreError::new(StoreErrorKind::Unavailable, "an engine invariant was violated"),
             ),
         };
-        if error.kind == StoreErrorKind::Full {
-            self.note_full(now);
+        let cause = if is_panic { Cause::Panic } else { Cause::of(&error) };
+        match cause {
+            Cause::Full => self.note_full(now),
+            _ => self.health.note_failure(cause, now),
         }
-        if error.kind != StoreErrorKind::Full || state.commit_full.failed(now).is_some() {
+        if self.must_log_failure(state, cause, now) {
             tracing::error!(target: LOG_TARGET, environment = %self.name, error = error.detail(), kind = %error.kind, unknown, "store failed; reopening the environment");
         }
         // The failure was logged above. Failed reopens count as part of the same outage.
@@ -181,6 +199,16 @@ impl Slot {
         state.phase = Phase::Failed(Box::new(failed));
     }
 
+    /// Limits the logging of the failures that recur several times a second, for as long as they last.
+    fn must_log_failure(&self, state: &mut State, cause: Cause, now: Duration) -> bool {
+        let is_reported = || self.health.judge(now).is_some_and(|sign| sign.cause == cause);
+        match cause {
+            Cause::Full => state.commit_full.failed(now).is_some(),
+            Cause::Damaged if is_reported() => state.damage.failed(now).is_some(),
+            _ => true,
+        }
+    }
+
     /// Recovers from a panic in a turn. The environment is discarded as after a store failure, and every
     /// pending request fails, because any of them could cause the panic again. Other environments are
     /// unaffected.
@@ -190,6 +218,7 @@ impl Slot {
         self.fail(shared, state, Failure::Panic);
         if !matches!(state.phase, Phase::Failed(_)) {
             shared.counters.failed(&Failure::Panic);
+            self.health.note_failure(Cause::Panic, shared.clock.read().monotonic);
             let error = StoreError::new(StoreErrorKind::Unavailable, "an engine invariant was violated");
             self.note_failure(shared, state, None, &error);
         }
@@ -225,6 +254,8 @@ impl Slot {
     pub(super) fn close_environment(&self, shared: &Shared, state: &mut State) {
         let Phase::Open(open) = std::mem::replace(&mut state.phase, Phase::Closed) else { return };
         self.set_open(false);
+        self.health.note_closed();
+        let _running = self.watch(Cause::WriteHangs);
         let most = shared.settings.closed_entries;
         shared.closed.remember(&self.name, &open.environment, most);
         lock(&self.readers).clear();

@@ -19,6 +19,7 @@ use crate::driver::in_place::BRIEF_MAX;
 use crate::driver::lock;
 use crate::driver::slot::{Event, Slot};
 use crate::environment::ReadId;
+use crate::health::Cause;
 use crate::{EngineSettings, LOG_TARGET};
 
 pub(crate) struct WriteJob {
@@ -31,6 +32,7 @@ impl WriteJob {
     /// Writes, and leaves the result for the slot's next turn.
     pub(super) fn run(self) {
         let slot = Arc::clone(&self.slot);
+        let _running = slot.watch(Cause::WriteHangs);
         contain(&slot, self.opening, || run_write(self));
         slot.enough.store(0, Ordering::SeqCst);
     }
@@ -59,6 +61,7 @@ impl ReadJob {
     pub(super) fn run(self) -> bool {
         let slot = Arc::clone(&self.slot);
         let brings = !matches!(self.work, ReadWork::Chunk(..));
+        let _running = slot.watch(Cause::ReadHangs);
         contain(&slot, self.opening, || run_read(self)) || brings
     }
 }
@@ -190,6 +193,7 @@ fn timed_commit(
     let begun = shared.clock.read().monotonic;
     commit(store, changes)?;
     let took = shared.clock.read().monotonic.saturating_sub(begun);
+    slot.health.note_commit(begun);
     let flush = store.last_flush();
     // Only a store that flushes a disk itself reports that.
     slot.commits_briefly.store(flush.is_some() && took <= BRIEF_MAX, Ordering::Relaxed);

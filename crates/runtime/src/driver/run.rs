@@ -24,6 +24,9 @@ impl Slot {
         self.enough.store(0, Ordering::SeqCst);
         let mut state = lock(&self.state);
         let state = &mut *state;
+        if let Some(failure) = state.postponed.take() {
+            self.fail(shared, state, failure);
+        }
         let inbox = self.take_inbox();
         state.closing.extend(inbox.close);
         for (ticket, mail) in &inbox.mails {
@@ -71,8 +74,7 @@ impl Slot {
         }
         if let Some(failure) = failure {
             self.carry_out(shared, state, &mut actions);
-            self.fail(shared, state, failure);
-            self.queue();
+            self.fail_soon(shared, state, failure);
             return;
         }
         self.step(shared, state, &mut actions);
@@ -127,6 +129,7 @@ impl Slot {
             shared.notify_pushers(&self.name, PushNotice::Triggers);
         }
         self.set_failed(false);
+        self.health.note_closed();
         self.reply_to_all(shared, state, error);
     }
 
@@ -344,6 +347,7 @@ impl Slot {
             Phase::Failed(_) => {
                 state.phase = Phase::Closed;
                 self.set_failed(false);
+                self.health.note_closed();
                 state.callers.clear();
             }
             Phase::Closed => {}

@@ -29,6 +29,7 @@ use crate::driver::turn::Turn;
 use crate::driver::writers::WriteQueue;
 use crate::driver::{WeakShared, lock};
 use crate::environment::{Environment, EnvironmentAnswer, Leftovers, ReadId, Ticket};
+use crate::health::{Cause, Health, Running};
 use crate::{Answer, EngineError, EngineSettings};
 
 pub(crate) type Reply = oneshot::Sender<Result<Answer, EngineError>>;
@@ -114,11 +115,15 @@ pub(crate) struct State {
     /// full disk the environment keeps recovering and failing again.
     pub(crate) commit_full: Outage,
     pub(crate) space_exhausted: Outage,
+    /// The rate limit on logging damage that is met again after each reopening.
+    pub(crate) damage: Outage,
     pub(crate) last_work: Duration,
     /// When the latest alarm fires, on the monotonic clock. Stamps would not do: while they run slower, an
     /// alarm fires before its work is due and must be set again.
     pub(crate) armed: Option<Duration>,
     pub(crate) kept: Kept,
+    /// A failure that the next turn handles first, because closing the store waits for the write in flight.
+    pub(crate) postponed: Option<Failure>,
 }
 
 pub(crate) struct Caller {
@@ -187,7 +192,7 @@ pub(crate) struct Slot {
     pub(crate) enough: AtomicUsize,
     open: AtomicBool,
     failed: AtomicBool,
-    unavailable: AtomicBool,
+    pub(crate) health: Health,
     /// The environment is being deleted, or has been. Opening it would create it again.
     deleted: AtomicBool,
     /// The environment has passed to another server, and takes no commands until it has been closed.
@@ -219,9 +224,11 @@ impl Slot {
             clock_ahead: Outage::default(),
             commit_full: Outage::default(),
             space_exhausted: Outage::default(),
+            damage: Outage::default(),
             last_work: Duration::ZERO,
             armed: None,
             kept: Kept::Refused,
+            postponed: None,
         };
         Self {
             name: name.into(),
@@ -240,7 +247,7 @@ impl Slot {
             enough: AtomicUsize::new(0),
             open: AtomicBool::new(false),
             failed: AtomicBool::new(false),
-            unavailable: AtomicBool::new(false),
+            health: Health::default(),
             deleted: AtomicBool::new(false),
             leaving: AtomicBool::new(false),
             copies: Arc::default(),
@@ -369,9 +376,13 @@ impl Slot {
 
     /// Queues the slot for an apply thread, since opening its environment can be slow.
     pub(crate) fn queue(self: &Arc<Self>) {
-        if self.turn.queue()
-            && let Some(shared) = self.shared.upgrade()
-        {
+        if self.turn.queue() {
+            self.send_to_apply_threads();
+        }
+    }
+
+    fn send_to_apply_threads(self: &Arc<Self>) {
+        if let Some(shared) = self.shared.upgrade() {
             let _ = shared.run.send(Arc::clone(self));
         }
     }
@@ -384,13 +395,20 @@ impl Slot {
             shared.make_room_to_open();
         }
         if self.turn.take_queued() {
-            self.run_turns();
+            self.run_turn();
+            while !self.turn.end() {
+                self.run_turn();
+            }
         }
     }
 
     /// As [`Slot::run_here`], and returns the I/O that the caller must do.
     pub(super) fn run_keeping(self: &Arc<Self>) -> Kept {
         if !self.turn.take() {
+            return Kept::Refused;
+        }
+        if !self.is_open() {
+            self.run_turns();
             return Kept::Refused;
         }
         lock(&self.state).kept = Kept::Offered;
@@ -410,13 +428,22 @@ impl Slot {
         }
     }
 
+    /// Runs turns while the environment is open, and leaves any others to an apply thread. Opening can hang, and this
+    /// thread may be one that serves requests.
     fn run_turns(self: &Arc<Self>) {
-        loop {
+        while self.is_open() {
             self.run_turn();
             if self.turn.end() {
                 return;
             }
         }
+        self.turn.hand_over();
+        self.send_to_apply_threads();
+    }
+
+    /// Times a store operation until the result is dropped.
+    pub(super) fn watch(&self, cause: Cause) -> Option<Running<'_>> {
+        Some(self.health.begin(cause, self.shared.upgrade()?.clock.read().monotonic))
     }
 
     /// Counts the bytes that a commit stored, and returns whether free space should be measured.
@@ -430,6 +457,9 @@ impl Slot {
     }
 
     pub(crate) fn set_open(&self, open: bool) {
+        if open {
+            self.health.note_open();
+        }
         self.open.store(open, Ordering::Release);
     }
 
@@ -464,18 +494,6 @@ impl Slot {
 
     pub(crate) fn set_failed(&self, failed: bool) {
         self.failed.store(failed, Ordering::Release);
-        if !failed {
-            self.set_unavailable(false);
-        }
-    }
-
-    pub(crate) fn set_unavailable(&self, unavailable: bool) {
-        self.unavailable.store(unavailable, Ordering::Release);
-    }
-
-    /// Returns whether the store keeps failing to open, although it is neither full nor corrupt.
-    pub(crate) fn is_unavailable(&self) -> bool {
-        self.unavailable.load(Ordering::Acquire)
     }
 
     /// Returns whether the store has failed and has not been reopened.

@@ -33,6 +33,11 @@ impl Turn {
         self.advance(IDLE, QUEUED)
     }
 
+    /// Gives up a turn that has been taken, and reserves it for an apply thread.
+    pub(super) fn hand_over(&self) {
+        self.0.store(QUEUED, Ordering::SeqCst);
+    }
+
     /// Ends the turn. Returns `false` if input has arrived meanwhile, in which case the caller must run another.
     pub(super) fn end(&self) -> bool {
         let ended = self.0.compare_exchange(RUNNING, IDLE, Ordering::SeqCst, Ordering::SeqCst).is_ok();

@@ -94,6 +94,10 @@ impl Writers {
 }
 
 impl WriteQueue {
+    pub(super) fn is_scheduled(&self) -> bool {
+        self.is_scheduled
+    }
+
     /// Ends the slot's time with the writers, unless it has more jobs.
     fn stays_scheduled(&mut self) -> bool {
         self.is_scheduled = !self.jobs.is_empty();

@@ -330,7 +330,7 @@ async fn a_failed_read_leaves_commits_in_flight_in_doubt() {
     begin(&mut sent).await;
     eventually_async("a commit starts", async || faults.begun.load(Ordering::SeqCst) != before).await;
     faults.unreadable.store(1, Ordering::SeqCst);
-    // Spawned, because the thread that detects the failure blocks on the commit.
+    // Spawned, because its response waits for the commit.
     let acked = tokio::spawn({
         let (world, lease) = (Arc::clone(&world), leases[1]);
         async move { world.ack("mail", lease).await }

@@ -113,6 +113,21 @@ pub(super) const VACUUM_BLOCKER_AGE: Family = family(
 );
 
 // Environments and queues.
+pub(super) const ENVIRONMENT_UNHEALTHY: Family = family(
+    "millpond_environment_unhealthy",
+    Gauge,
+    "1 while an environment is stalled or has failed, by state and cause; absent while it is fine.",
+);
+pub(super) const ENVIRONMENT_COMMITS_LOST: Family = family(
+    "millpond_environment_commits_lost_total",
+    Counter,
+    "Acknowledged commits that were missing when the environment opened; absent if there were none.",
+);
+pub(super) const ENVIRONMENT_COMMANDS_SET_ASIDE: Family = family(
+    "millpond_environment_commands_set_aside_total",
+    Counter,
+    "Commands from SQL that could not be read and were set aside; absent if there were none.",
+);
 pub(super) const ENVIRONMENT_SPACE_LOW: Family = family(
     "millpond_environment_space_low",
     Gauge,

@@ -11,7 +11,7 @@ use millpond_api::access::Parent;
 use millpond_rules::queue::CountersRow;
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, QueueReading, Reach};
-use millpond_runtime::{Conditions, Engine, SurveyPage};
+use millpond_runtime::{Cause, Conditions, Engine, SurveyPage};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::names;
@@ -116,7 +116,12 @@ impl Queues {
             environments_left_out: number(names.len().saturating_sub(ENVIRONMENTS_MAX)),
         };
         let mut room = most;
-        let names: Vec<_> = names.into_iter().take(ENVIRONMENTS_MAX).collect();
+        let mut names: Vec<_> = names.into_iter().take(ENVIRONMENTS_MAX).collect();
+        // Waiting for these would use up the time of the others.
+        let mut hung = engine.problems();
+        hung.retain(|problem| matches!(problem.cause, Cause::WriteHangs | Cause::OpenHangs));
+        let skipped = names.extract_if(.., |name| hung.iter().any(|problem| problem.environment == *name));
+        seen.environments_left_out += number(skipped.count());
         open(engine, names.iter().filter(|name| unseen.contains(*name))).await;
         for name in names {
             let until = until.min(Instant::now() + ENVIRONMENT_WAIT_MAX);

@@ -1,6 +1,7 @@
-//! A store whose commits a test can block or fail.
+//! A store whose commits and opens a test can block or fail.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 
 use millpond_rules::ChangeSet;
@@ -17,6 +18,8 @@ use millpond_test_wait::eventually_async;
 pub(crate) struct GatedDisk {
     store: TestStore,
     gates: Arc<Mutex<HashMap<String, Arc<Gate>>>>,
+    hold: Arc<AtomicU64>,
+    is_migrating: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
@@ -28,9 +31,12 @@ struct Gate {
 #[derive(Default)]
 struct State {
     held: bool,
-    /// Whether a commit is blocked.
+    holds_opens: bool,
+    /// Whether a commit or an open is blocked.
     begun: bool,
     outage: Option<Outage>,
+    commit_error: Option<fn() -> StoreError>,
+    open_error: Option<fn() -> StoreError>,
 }
 
 /// An outage that starts during a commit, whose outcome is then unknown.
@@ -49,6 +55,14 @@ pub(crate) enum Outage {
 }
 
 impl Gate {
+    fn admit_open(&self) -> Result<(), StoreError> {
+        let mut state = self.state.lock().expect("no panic");
+        state.begun |= state.holds_opens;
+        let state =
+            self.changed.wait_while(state, |state| state.held && state.holds_opens).expect("no panic");
+        state.open_error.map_or(Ok(()), |error| Err(error()))
+    }
+
     fn check(&self) -> Result<(), StoreError> {
         let outage = &mut self.state.lock().expect("no panic").outage;
         match outage {
@@ -78,7 +92,33 @@ impl GatedDisk {
         Held(gate)
     }
 
-    /// Waits until a commit is blocked.
+    /// Blocks this environment's opens too.
+    pub(crate) fn hold_opens(&self, environment: &str) -> Held {
+        let held = self.hold(environment);
+        held.0.state.lock().expect("no panic").holds_opens = true;
+        held
+    }
+
+    /// Makes every commit of this environment fail with this error, or no longer.
+    pub(crate) fn fail_commits(&self, environment: &str, error: Option<fn() -> StoreError>) {
+        self.gate(environment).state.lock().expect("no panic").commit_error = error;
+    }
+
+    /// As [`Self::fail_commits`], for opens.
+    pub(crate) fn fail_opens(&self, environment: &str, error: Option<fn() -> StoreError>) {
+        self.gate(environment).state.lock().expect("no panic").open_error = error;
+    }
+
+    pub(crate) fn set_migrating(&self, is_migrating: bool) {
+        self.is_migrating.store(is_migrating, Ordering::SeqCst);
+    }
+
+    /// Acts as if the ownership lease had been lost and acquired again.
+    pub(crate) fn renew_hold(&self) {
+        self.hold.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Waits until a commit or an open is blocked.
     pub(crate) async fn begun(&self, environment: &str) {
         let gate = self.gate(environment);
         eventually_async("a commit starts", async || gate.state.lock().expect("no panic").begun).await;
@@ -109,6 +149,9 @@ impl Store for GatedStore {
         let mut state = self.gate.state.lock().expect("no panic");
         state.begun = true;
         let mut state = self.gate.changed.wait_while(state, |state| state.held).expect("no panic");
+        if let Some(error) = state.commit_error {
+            return Err(error());
+        }
         match &mut state.outage {
             Some(Outage::After { commits: 0, is_stored }) => {
                 if *is_stored {
@@ -157,6 +200,7 @@ impl Store for GatedStore {
 
 impl StoreFactory for GatedDisk {
     fn open(&self, environment: &str) -> Result<(Box<dyn Store>, Opened), StoreError> {
+        self.gate(environment).admit_open()?;
         self.gate(environment).check()?;
         let (store, opened) = self.store.open(environment)?;
         Ok((Box::new(GatedStore { store, gate: self.gate(environment) }), opened))
@@ -168,6 +212,18 @@ impl StoreFactory for GatedDisk {
 
     fn has_environment(&self, environment: &str) -> Result<bool, StoreError> {
         self.store.has_environment(environment)
+    }
+
+    fn environment_names(&self) -> Result<Vec<String>, StoreError> {
+        self.store.environment_names()
+    }
+
+    fn hold(&self) -> Option<u64> {
+        Some(self.hold.load(Ordering::SeqCst))
+    }
+
+    fn is_migrating(&self, _: &str) -> bool {
+        self.is_migrating.load(Ordering::SeqCst)
     }
 
     fn access_keys(&self) -> Result<Vec<millpond_store::AccessKey>, StoreError> {

@@ -44,7 +44,7 @@ mod retries;
 mod schedules;
 mod search;
 mod search_order;
-mod stalled_disk;
+pub(crate) mod stalled_disk;
 mod statistics;
 mod step_failures;
 mod step_receipts;

@@ -18,6 +18,7 @@ mod gate;
 mod guards;
 mod hang_ups;
 mod harness;
+mod health;
 mod jobs;
 mod keys;
 mod large_data;

@@ -135,7 +135,7 @@ async fn close(server: &Server, clock: &ManualClock) {
     .await;
 }
 
-fn document(name: &str) -> String {
+pub(crate) fn document(name: &str) -> String {
     let path = format!("{}/../../docs/{name}", env!("CARGO_MANIFEST_DIR"));
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
@@ -198,7 +198,7 @@ async fn alerts_name_metrics_that_exist() {
         let histogram = name.strip_suffix("_bucket").unwrap_or(name);
         assert!(page.types.contains_key(*name) || page.types.get(histogram) == Some(&"histogram"), "{name}");
     }
-    assert_eq!(alerts.matches("- alert: ").count(), 14);
+    assert_eq!(alerts.matches("- alert: ").count(), 20);
     assert!(named.len() >= 5, "{named:?}");
 }
 

@@ -130,6 +130,21 @@ fn a_lock_on_a_table_delays_a_claim_and_does_not_count_as_holding_it() {
 }
 
 #[test]
+fn setting_an_unreadable_completion_aside_frees_its_claim() {
+    let cluster = Cluster::start().expect("PostgreSQL is installed");
+    let factory = factory(&cluster.url("postgres"));
+    let mut owner = owner(&factory);
+    owner.send([leased(1)]);
+    let complete = format!("select millpond.complete('{}', {GENERATION})", leased(1).message_id());
+    cluster
+        .sql("postgres", &format!("{complete}; update millpond.intake set nonce = null"))
+        .expect("it is held");
+    assert_eq!(claim(&mut owner, [1]), [(1, Claim::Settled)]);
+    assert_eq!(owner.reader.external(9).expect("reads work").commands, []);
+    assert_eq!(claim(&mut owner, [1]), [(1, Claim::Free)]);
+}
+
+#[test]
 fn a_savepoint_rollback_frees_a_claim_and_a_prepared_transaction_holds_it() {
     let cluster =
         Cluster::start_with(&[("max_prepared_transactions", "2")]).expect("PostgreSQL is installed");

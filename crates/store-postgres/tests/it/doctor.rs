@@ -15,7 +15,7 @@ use crate::failures::{DATABASE, ENVIRONMENT, cluster, sql};
 use crate::refusals::{message, mock, read_body};
 
 /// Returns the findings of one check, as text.
-fn found(url: &str, check: &str) -> String {
+pub(crate) fn found(url: &str, check: &str) -> String {
     let findings = examine_database(url, &PostgresSettings::default(), None).expect("it is reachable");
     let findings = findings.into_iter().filter(|finding| finding.check == check);
     findings
@@ -103,6 +103,31 @@ fn the_advice_after_a_restore_by_a_superuser_repairs_every_owner() {
         assert!(text.starts_with("Error") && text.contains("role postgres owns 1,"), "{text}");
         sql(&cluster, &advice);
     }
+}
+
+#[test]
+fn the_holder_of_a_lock_that_blocks_writes_is_named() {
+    let cluster = cluster();
+    let url = cluster.url(DATABASE);
+    drop(Owner::open_named(&factory(&url), ENVIRONMENT));
+    let mut client = postgres::Client::connect(&url, postgres::NoTls).expect("the server runs");
+    let pid: i32 = client.query_one("select pg_backend_pid()", &[]).expect("it runs").get(0);
+    client.batch_execute("begin; lock table millpond.message in access share mode").expect("it is free");
+    assert!(found(&url, "locks").starts_with("Ok"), "the lock of a dump blocks no write");
+    client.batch_execute("lock table millpond.message in share mode").expect("it is free");
+    std::thread::scope(|scope| {
+        // Dropped first if an assertion fails, which ends the wait of the other thread.
+        let holder = client;
+        scope.spawn(|| sql(&cluster, "delete from millpond.message"));
+        let text =
+            eventually("it is found", || Some(found(&url, "locks")).filter(|text| text.starts_with("Error")));
+        assert!(
+            text.contains("tables: message;") && text.contains(&format!("pg_terminate_backend({pid})")),
+            "{text}"
+        );
+        drop(holder);
+    });
+    assert!(found(&url, "locks").starts_with("Ok"));
 }
 
 /// Returns a connection string that reaches the cluster, until a message contains `last`.

@@ -101,6 +101,31 @@ pub(crate) fn with_job_queue() -> (Cluster, PostgresFactory, Owner) {
 }
 
 #[test]
+fn an_unreadable_command_is_set_aside_and_the_others_are_read() {
+    let (cluster, factory, mut owner) = with_job_queue();
+    let run = |sql: &str| cluster.sql("postgres", sql).expect(sql);
+    let finding = || crate::doctor::found(&cluster.url("postgres"), "intake");
+    run("select millpond.create_pg_boss_views('pgboss', 'orgs/default/projects/default/envs/default')");
+    for edit in ["data = 'x'", "data = null", "kind = 99", "kind = 0"] {
+        run(&format!(
+            "select millpond.send_job('q', '1'); update millpond.intake set {edit} where environment > 0"
+        ));
+        run("select millpond.send_job('q', '2')");
+        assert_eq!([(); 2].map(|()| taken(&mut owner, 100).len()), [1, 0], "{edit}");
+    }
+    assert_eq!(run("select 1 from millpond.intake where environment < 0").len(), 4, "they are kept");
+    assert!(run("select * from pgboss.job").is_empty(), "no view parses them");
+    let losses: Vec<_> =
+        factory.losses().into_iter().map(|loss| (loss.environment, loss.kind, loss.count)).collect();
+    assert_eq!(losses, [(DEFAULT.to_owned(), millpond_store::LossKind::CommandsSetAside, 4)]);
+
+    let (text, remedy) = (finding(), "delete from \"millpond\".intake where environment < 0");
+    assert!(text.starts_with("Warning: 4 unreadable") && text.contains(remedy), "{text}");
+    run(remedy);
+    assert!(finding().starts_with("Ok"));
+}
+
+#[test]
 fn a_transaction_with_many_jobs_is_read_in_parts() {
     let (cluster, _factory, mut owner) = with_job_queue();
     let send = "select count(*) from generate_series(1, 11) n, \

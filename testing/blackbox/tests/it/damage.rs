@@ -313,6 +313,13 @@ fn lose_commits(padding_bytes: usize) {
     }
     let server = launch.start();
     assert!(server.client().counts(QUEUE).unwrap().ready < 80);
+    let scrape = Request { method: "GET", target: "/metrics", headers: &[], body: &[] };
+    let page = String::from_utf8(server.client().exchange(&scrape).unwrap().body).unwrap();
+    assert!(page.contains("millpond_environment_commits_lost_total{environment="), "{page}");
+    let mut doctor = std::process::Command::new(millpond_blackbox::binary::millpond());
+    let report =
+        doctor.args(["doctor", "--server", &format!("http://{}", server.address())]).output().unwrap();
+    assert!(String::from_utf8_lossy(&report.stdout).contains("envs/default has lost"), "{report:?}");
     let log = server.stop().log;
     assert!(log.contains(REPORT) && log.contains("resend"), "{log}");
 }

@@ -53,7 +53,11 @@ fn lasting_checkpoint_errors_fail_sends_readiness_and_doctor_until_the_disk_reco
     server.client().call("GET", "/healthz", &[], None).unwrap();
     let report = doctor();
     assert_eq!(report.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&report.stdout).contains("cannot write"), "{report:?}");
+    let found = String::from_utf8_lossy(&report.stdout);
+    assert!(
+        found.contains("cannot write") && found.contains("envs/default is stalled (unavailable)"),
+        "{report:?}"
+    );
 
     heal(&server);
     eventually("the server is ready", || ready().is_ok());

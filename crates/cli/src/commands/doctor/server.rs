@@ -39,6 +39,7 @@ pub(super) async fn examine(client: &Client) -> Vec<Finding> {
     match client.list_servers().await {
         Ok(list) => {
             findings.extend(judge_servers(&list));
+            findings.extend(super::environments::judge(&list));
             if unready.is_none() {
                 findings.push(match client.list_environments().await {
                     Ok(_) => Finding::ok("server", "the server can read its store"),

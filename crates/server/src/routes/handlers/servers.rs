@@ -1,11 +1,12 @@
-//! Lists the servers that share the store.
+//! Lists the servers that share the store, and the problems of this server's environments.
 
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::name::EnvironmentName;
 use millpond_api::time;
-use millpond_store::{Owner, ServerEntry};
+use millpond_runtime::Problem;
+use millpond_store::{Loss, Owner, ServerEntry};
 use serde_json::{Value, json};
 
 use super::json;
@@ -34,8 +35,23 @@ pub(crate) async fn list(app: &App, _: &Target<'_>, parts: &Parts, _: Body) -> R
     if app.engine.is_paused() {
         list["paused"] = true.into();
     }
+    let (problems, losses) = (app.engine.problems(), app.engine.losses());
+    if !problems.is_empty() {
+        list["problems"] = problems.iter().map(show_problem).collect();
+    }
+    if !losses.is_empty() {
+        list["losses"] = losses.iter().map(show_loss).collect();
+    }
     list["environment"] = environment.into();
     Ok(json(list.to_string()))
+}
+
+fn show_problem(Problem { environment, cause, .. }: &Problem) -> Value {
+    json!({ "environment": environment, "state": cause.state(), "cause": cause.name() })
+}
+
+fn show_loss(loss: &Loss) -> Value {
+    json!({ "environment": loss.environment, "kind": loss.kind.name(), "count": loss.count })
 }
 
 fn show(entry: &ServerEntry) -> Value {

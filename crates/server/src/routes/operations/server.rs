@@ -20,12 +20,12 @@ pub(super) fn all() -> Vec<Operation> {
             .codes(&[ShuttingDown]),
         Operation::new(GET, Root, "readyz", "ready", Public, handler!(health::ready))
             .named(SERVER, "ready", "Check readiness")
-            .description("Also fails while SQLite has lasting I/O errors, or a PostgreSQL server can neither handle nor forward requests.")
+            .description("Also fails while one of this server's environments is stalled, while every environment is corrupt, or while a PostgreSQL server can neither handle nor forward requests. A full disk does not fail it.")
             .returns("Health")
             .codes(&[ShuttingDown, StorageUnavailable]),
         Operation::new(GET, Server, "servers", "list_servers", AdministersServer, handler!(servers::list))
             .named(SERVER, "servers.list", "List servers")
-            .description("Lists the servers that share a PostgreSQL schema, oldest first. Empty on SQLite.")
+            .description("Lists the servers that share a PostgreSQL schema, oldest first, or none on SQLite. Also lists the problems of the responding server's environments.")
             .query(
                 "environment",
                 json!({ "type": "string" }),

@@ -29,7 +29,7 @@ pub(super) async fn start() -> (Jobs, GatedDisk, SocketAddr) {
 }
 
 /// Starts a request such as `GET /healthz` on a new connection.
-async fn begin(address: SocketAddr, request: &str, body: &str) -> TcpStream {
+pub(crate) async fn begin(address: SocketAddr, request: &str, body: &str) -> TcpStream {
     let mut client = TcpStream::connect(address).await.expect("a connection");
     let headers =
         format!("host: localhost\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
@@ -40,12 +40,12 @@ async fn begin(address: SocketAddr, request: &str, body: &str) -> TcpStream {
     client
 }
 
-async fn begin_send(address: SocketAddr, environment: &str, data: u64) -> TcpStream {
+pub(crate) async fn begin_send(address: SocketAddr, environment: &str, data: u64) -> TcpStream {
     let body = json!({ "jobs": [{ "data": data }] }).to_string();
     begin(address, &format!("POST /v1/{environment}/jobQueues/q:send"), &body).await
 }
 
-async fn assert_succeeds(mut client: TcpStream) {
+pub(crate) async fn assert_succeeds(mut client: TcpStream) {
     let (head, _) = read_answer(&mut client).await;
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
 }
