@@ -173,8 +173,9 @@ impl Core {
                 }
                 queue.forget_aside(row);
             }
-            // A finished or deferred job would otherwise stay for having been leased, and a busy queue would fill the cache.
-            let is_dormant_job = row.job.is_some() && row.state != DeliveryState::Ready;
+            // A finished, deferred or parked job would otherwise stay for having been read, and a busy queue would fill
+            // the cache.
+            let is_dormant_job = row.job.is_some() && !(row.state == DeliveryState::Ready && row.listed);
             if self.rows.worth_caching(row, self.settings.cached_rows) {
                 self.rows.cache(sequence);
             } else if !resident.cached || is_dormant_job {

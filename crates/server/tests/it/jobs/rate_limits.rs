@@ -129,3 +129,16 @@ async fn a_job_explains_the_limit_of_its_own_group() {
         assert_eq!(why.to_string().contains("its group a has reached its rate limit"), is_limited, "{why}");
     }
 }
+
+#[tokio::test]
+async fn a_fetch_parks_many_limited_groups_in_several_commits_and_finds_the_job_behind_them() {
+    let jobs = Jobs::with(json!({ "group_rate_limit": { "max": 2, "per": "1h" } })).await;
+    let tenants: Vec<_> = (0..600).map(|number| json!({ "group": { "id": number.to_string() } })).collect();
+    jobs.call("send", json!({ "jobs": tenants })).await.ok();
+    jobs.call("fetch", json!({ "max_jobs": 600 })).await.ok();
+    jobs.call("send", json!({ "jobs": tenants })).await.ok();
+    jobs.send(json!({ "data": "newcomer", "group": { "id": "new" } })).await;
+    update(&jobs, json!({ "group_rate_limit": { "max": 1, "per": "1h" } })).await;
+    assert_eq!(jobs.fetch().await, json!(["newcomer"]));
+    assert_eq!(jobs.fetch().await, json!([]));
+}

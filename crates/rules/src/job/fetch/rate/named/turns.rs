@@ -149,6 +149,18 @@ impl Turns {
         self.rechecks.contains(&queue)
     }
 
+    /// Returns all claims for parked jobs once there are too many. Those in windows that are in demand soon return,
+    /// whereas refusing new claims would leave the room to windows that may be idle for days.
+    fn claims_to_drop(&self) -> Vec<(LimitNumber, Box<str>, Claimant)> {
+        if self.claimants.values().map(|claimed| claimed.parked.len()).sum::<usize>() < PARKED_CLAIMS_MAX {
+            return Vec::new();
+        }
+        let parked = self.claimants.iter().flat_map(|(claimant, claimed)| {
+            claimed.parked.iter().map(|group| (claimed.limit, group.clone(), *claimant))
+        });
+        parked.collect()
+    }
+
     fn claimants_in(&self, queue: QueueNumber) -> Vec<Claimant> {
         let all = Claimant { queue, filters: 0 }..=Claimant { queue, filters: u64::MAX };
         self.claimants.range(all).map(|(claimant, _)| *claimant).collect()
@@ -249,7 +261,9 @@ impl Core {
             return self.drop_claims(queue.queue);
         }
         if turn.set_aside > 0 {
-            self.limit_parked_claims();
+            for (limit, group, claimant) in self.jobs.turns.claims_to_drop() {
+                self.set_claim(limit, &group, claimant, None);
+            }
         }
         for (group, change) in &turn.changes {
             let has_rival = self.jobs.turns.claims(limit, group).any(|(other, _)| other != claimant);
@@ -259,21 +273,6 @@ impl Core {
         let is_needed = |group: &str| turn.changes.get(group).is_some_and(|change| change.has_seen_job);
         let unneeded: Vec<_> = claimed.listed.iter().filter(|group| !is_needed(group)).cloned().collect();
         unneeded.iter().for_each(|group| self.set_claim(limit, group, claimant, None));
-    }
-
-    /// Drops all claims for parked jobs once there are too many. Those in windows that are in demand soon return,
-    /// whereas refusing new claims would leave the room to windows that may be idle for days.
-    fn limit_parked_claims(&mut self) {
-        let claimants = &self.jobs.turns.claimants;
-        if claimants.values().map(|claimed| claimed.parked.len()).sum::<usize>() < PARKED_CLAIMS_MAX {
-            return;
-        }
-        let parked = claimants.iter().flat_map(|(claimant, claimed)| {
-            claimed.parked.iter().map(|group| (claimed.limit, group.clone(), *claimant))
-        });
-        for (limit, group, claimant) in parked.collect::<Vec<_>>() {
-            self.set_claim(limit, &group, claimant, None);
-        }
     }
 
     fn set_claim(&mut self, limit: LimitNumber, group: &str, claimant: Claimant, claim: Option<Claim>) {
@@ -382,5 +381,28 @@ impl Core {
         std::mem::take(&mut self.jobs.turns.rechecks)
             .into_iter()
             .for_each(|queue| self.recheck_fetches(queue));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_claims_of_parked_jobs_are_dropped_and_only_at_their_limit() {
+        let mut turns = Turns::default();
+        let limit = LimitNumber(1);
+        let claimant = |number: usize| Claimant { queue: QueueNumber(1), filters: number as u64 % 2 };
+        turns.insert(limit, "listed", claimant(0), Claim::LAST);
+        for group in 0..PARKED_CLAIMS_MAX {
+            assert!(turns.claims_to_drop().is_empty());
+            turns.insert(
+                limit,
+                &group.to_string(),
+                claimant(group),
+                Claim { is_parked: true, ..Claim::LAST },
+            );
+        }
+        assert_eq!(turns.claims_to_drop().len(), PARKED_CLAIMS_MAX);
     }
 }
