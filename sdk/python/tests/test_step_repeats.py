@@ -76,6 +76,47 @@ def test_parallel_items_that_share_a_name_each_keep_their_key():
     assert (provider.requests, provider.charged) == (4, "ab")
 
 
+def test_the_job_is_retried_after_a_refused_repeat_although_retry_on_lists_only_the_error_of_the_step():
+    provider = Provider(1)
+    world = Simulation(lambda: try_thrice(provider.charge, "a"), retry_on=ConnectionError)
+    assert (world.result(), provider.charged) == ("a", "a")
+
+
+def test_an_endless_loop_around_gather_is_cancelled_after_a_refused_repeat_and_cleans_up(local, drain):
+    provider = Provider(1)
+    closed = []
+
+    @local.task(**AT_ONCE)
+    async def pay():
+        try:
+            for _ in range(100):
+                step = current_job().astep("charge", provider.charge, "a")
+                if await asyncio.gather(step, return_exceptions=True) == ["a"]:
+                    return
+            closed.append("never left the loop")
+        finally:
+            await asyncio.sleep(0)
+            closed.append("closed")
+
+    handle = pay.enqueue()
+    drain()
+    assert (handle.get().state, provider.charged, closed) == ("completed", "a", ["closed"] * 2)
+
+
+def test_a_loop_that_catches_everything_lets_other_coroutines_run():
+    provider = Provider(1)
+
+    async def task():
+        other = asyncio.create_task(asyncio.sleep(1))
+        for _ in range(1000):
+            with suppress(BaseException):
+                await current_job().astep("charge", provider.charge, "a")
+        has_run.append(other.done())
+
+    has_run = []
+    assert (Simulation(task).run(), has_run, provider.requests) == ("fail", [True], 1)
+
+
 def test_a_repeat_after_an_asyncio_timeout_keeps_the_key():
     provider = Provider()
 

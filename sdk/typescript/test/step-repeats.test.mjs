@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
+import { TerminalError } from 'millpond'
 
 import { AT_ONCE, declare, drained, enqueue, failing, server, statesOf } from './support/step-tasks.mjs'
 
@@ -56,6 +57,18 @@ test("a loop that swallows errors gives no item another's key, and its retries r
   }
   const { state, retryCount } = await drained(await enqueue(handler, { ...AT_ONCE, retryLimit: 1 }))
   assert.deepEqual([state, retryCount, provider.charged], ['completed', 3, 'abcd'])
+})
+
+test('the job is retried after a refused repeat, whatever the handler or retryOn makes of that error', async () => {
+  const giveUp = (cause) => Promise.reject(new TerminalError('no payment', { cause }))
+  const forever = (call) => call().catch(() => forever(call))
+  const cases = [[(call) => tryThrice(call).catch(giveUp)], [forever], [tryThrice, { retryOn: RangeError }]]
+  for (const [loop, options] of cases) {
+    const provider = new Provider(1)
+    const handler = (job) => loop(() => job.step('charge', provider.charge('a')))
+    const { output, retryCount } = await drained(await enqueue(handler, { ...AT_ONCE, ...options }))
+    assert.deepEqual([output, retryCount, provider.charged], ['a', 1, 'a'])
+  }
 })
 
 test('a key that an earlier attempt has read counts, although the next try fails before it reads it', async () => {

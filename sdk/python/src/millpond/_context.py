@@ -403,7 +403,8 @@ async def cancellable(awaitable: Awaitable[object]) -> object:
             await asyncio.sleep(0)
         return result
     finally:
-        if context._is_cancelled and context._coroutine:
+        was_cancelled = context._is_cancelled or (context._steps and context._steps.has_cancelled_task)
+        if was_cancelled and context._coroutine:
             # Since Python 3.13, a TaskGroup that raises an error leaves the cancellation pending for the next await.
             context._coroutine.uncancel()
         context._coroutine = None

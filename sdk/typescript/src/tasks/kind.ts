@@ -46,7 +46,8 @@ export function taskKind(
 }
 
 function filtered(settlement: Settlement, mayRetry: RetryFilter): Settlement {
-  return settlement.verb === 'fail' && !mayRetry(settlement.reason) ? { ...settlement, verb: 'terminal' } : settlement
+  if (settlement.verb !== 'fail' || settlement.stepFailure?.isRefusedRepeat) return settlement
+  return mayRetry(settlement.reason) ? settlement : { ...settlement, verb: 'terminal' }
 }
 
 /** The server checks the size and the depth. */

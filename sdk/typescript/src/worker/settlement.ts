@@ -32,6 +32,8 @@ export interface StepFailure {
   wait: number | undefined
   /** Whether a retry could only replay the error. */
   isFinal: boolean
+  /** Set if the attempt has ended in place of a step's repeat, which the job's retry makes up for. */
+  isRefusedRepeat?: true
   /** Set if it has passed none on, although steps have failed that its retry will not run again. */
   caught?: { steps: string[]; remedy: string } | undefined
 }

@@ -38,6 +38,8 @@ class Blame(NamedTuple):
     """Whether the job is released, because only a replay of an old failure has ended it."""
     caught: Wire | None = None
     """Set if the task has passed no error on, although steps have failed that its retry will not run again."""
+    is_refused_repeat: bool = False
+    """Whether the attempt has ended in place of a step's repeat, which the job's retry makes up for."""
 
 
 class Failures:

@@ -15,12 +15,12 @@ from .._operation import Operation, Sleep
 from .._records import Wire
 from .._step_call import running_step
 from .blocks import can_unwind
-from .branches import Branches
+from .branches import Activity, Branches
 from .call import Call, current_task
 from .failures import Blame, Failures
 from .gate import Gate
 from .journal import Journal
-from .lanes import Lane, LoopLane
+from .lanes import CHECK_INTERVAL, Lane, LoopLane
 from .repeats import Repeats
 from .store import InlineSteps, ServerSteps, StaleLease
 from .suspension import Suspension
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 _NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+")
 _NAME_BYTES_MAX = 255
+_REFUSED_CALLS_MAX = 10
 
 
 class Steps:
@@ -44,6 +45,8 @@ class Steps:
         self.suspension = Suspension(self.gate, self.journal, self.writer, store)
         self.failures = Failures(self.gate, self.journal, self.writer, store)
         self.repeats = Repeats(context.id, store.scope, self.journal, self.writer)
+        self.has_cancelled_task = False
+        self._refused_calls = 0
         self._lanes: dict[object, Lane] = {}
         self._has_run_steps = False
         self._has_raised = False
@@ -80,6 +83,8 @@ class Steps:
                 self.suspension.note_late_branch()
             if self._is_settled:
                 yield from self.suspension.wake_for_late_branch(is_settled=True)
+            if self.gate.verdict and not self.gate.is_suspended:
+                yield from self._stop_endless_loop(lane)
             self.gate.check_open()
 
     def close(self, lane: Lane, call: Call) -> None:
@@ -158,7 +163,8 @@ class Steps:
             if self.gate.is_suspended:
                 yield from self._save_for_next_run()
             elif self._refusal and self.gate.verdict is self._refusal:
-                return (yield from self.failures.after_error(self._refusal, has_run_steps=self._has_run_steps))
+                blame = yield from self.failures.after_error(self._refusal, has_run_steps=self._has_run_steps)
+                return blame._replace(is_refused_repeat=True)
             elif error is None:
                 yield from self.failures.after_return()
             elif not self.gate.verdict:
@@ -180,6 +186,19 @@ class Steps:
         error.__cause__ = cause
         self._refusal = self._refusal or error
         self.gate.halt(error)
+
+    def _stop_endless_loop(self, lane: Lane) -> Operation[None]:
+        """`gather` with `return_exceptions` hides even a `TaskInterrupted` from a loop, but no cancellation."""
+        self._refused_calls += 1
+        if self._refused_calls <= _REFUSED_CALLS_MAX:
+            return
+        if isinstance(lane, LoopLane) and not self.context._has_ended and not self._in_flight():
+            main = lane.branches.main
+            # A task that awaits anything but its branches may be cleaning up.
+            if main and not main.cancelling() and lane.activities().get(main) is Activity.BLOCKED:
+                self.has_cancelled_task = main.cancel()
+        # Only its timeout ends a loop that catches `BaseException`, and other jobs must go on meanwhile.
+        yield Sleep(CHECK_INTERVAL)
 
     def _save_for_next_run(self) -> Operation[None]:
         unsaved = self.writer.unsaved

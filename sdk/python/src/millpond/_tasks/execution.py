@@ -221,7 +221,7 @@ class Execution:
         attributes = public_attributes(error) if self.rules.is_bare else {}
         caught = {"caught_failures": self._blame.caught} if self._blame.caught else {}
         fields: Wire = {"output": stored_error(error) | attributes | caught} | self._blame.fields
-        is_retried = self.rules.retries(error) and not self._blame.is_final
+        is_retried = self._blame.is_refused_repeat or (self.rules.retries(error) and not self._blame.is_final)
         if is_retried and isinstance(outcome := chosen_outcome(error), RetryAfterError):
             fields["delay"] = duration(outcome.delay)
         self.settlement = Settlement("fail" if is_retried else "terminal", fields)

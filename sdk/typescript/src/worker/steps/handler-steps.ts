@@ -222,10 +222,10 @@ export class HandlerSteps {
     const open = await runner.drain(outcome.status === 'fulfilled', passed)
     const { state, journal } = runner
     if (state.name === 'halted' && !state.yieldsToStepError) throw state.reason
-    if (state.name === 'halted' && passed.length === 0) {
-      // The handler has swallowed the refusal of a repeat, whose cause is the error of the step to retry.
+    if (state.name === 'halted' && !(outcome.status === 'rejected' && runner.origins.has(outcome.reason))) {
+      // The refusal of a repeat overrules the handler's reaction to it. Its cause is the error of the step to retry.
       const failure = await endThrown(runner, state.reason, passedOn(runner, state.reason))
-      journal.blame?.(state.reason, failure)
+      journal.blame?.(state.reason, { ...failure, isRefusedRepeat: true })
       throw state.reason
     }
     if (state.name === 'suspended' && passed.length === 0) return undefined
