@@ -1,5 +1,6 @@
 """A task takes the branch that a step's result selects, also if that is not JSON, or else it fails."""
 
+import asyncio
 import enum
 import json
 import threading
@@ -8,7 +9,7 @@ from datetime import date
 from http import HTTPStatus
 
 import pytest
-from pydantic import BaseModel
+from pydantic import BaseModel, PostgresDsn
 from simulation import Simulation
 
 from millpond import current_job
@@ -30,6 +31,10 @@ class Colour(str, enum.Enum):
     RED = "red"
 
 
+class Size(enum.StrEnum):
+    LARGE = "large"
+
+
 @dataclass(frozen=True)
 class Blocked:
     reason: object
@@ -42,6 +47,11 @@ class Session:
 
 class Review(BaseModel):
     due: date
+
+
+def move(monkeypatch, kind):
+    monkeypatch.delitem(globals(), kind.__name__)
+    monkeypatch.setattr(kind, "__module__", "moved")
 
 
 def around_a_sleep(result, read):
@@ -82,6 +92,30 @@ def test_an_enum_whose_text_differs_from_its_value_still_arrives_as_json_with_a_
     assert seen == ["red", "red"] and "Colour arrives as its value" in caplog.text
 
 
+def test_an_enum_in_a_list_or_dict_of_json_arrives_as_its_value_with_a_warning(caplog):
+    world, seen = around_a_sleep({"codes": [200, HTTPStatus.GONE]}, repr)
+    world.result()
+    assert seen == ["{'codes': [200, 410]}"] * 2 and "HTTPStatus arrives as its value" in caplog.text
+
+
+def test_so_does_a_str_enum_whose_class_has_gone(monkeypatch, caplog):
+    world, seen = around_a_sleep(Size.LARGE, lambda it: it == "large")
+    assert world.run() == "suspend"
+    move(monkeypatch, Size)
+    world.result()
+    assert all(seen) and "Size arrives as its value" in caplog.text
+
+
+DSN = f"postgres://app:{SECRET}@db/shop"
+
+
+@pytest.mark.parametrize("field", [DSN, PostgresDsn(DSN), [("Authorization", SECRET)]])
+def test_a_credential_in_a_text_or_a_pair_is_not_stored(field):
+    world, _ = around_a_sleep(Blocked(field), lambda _: None)
+    world.result()
+    assert SECRET not in json.dumps(world.requests)
+
+
 @pytest.mark.parametrize("result", [Blocked(threading.Event()), Blocked(SECRET * 9999), Session(SECRET), {SECRET}])
 def test_a_result_that_is_not_stored_has_its_class_and_fails_the_job_if_it_is_used(result):
     def branch(value):
@@ -102,8 +136,24 @@ def test_a_result_that_is_not_stored_has_its_class_and_fails_the_job_if_it_is_us
 def test_after_its_class_has_gone_an_enum_fails_the_job_and_an_object_can_be_ignored(monkeypatch, result, verb):
     world, _ = around_a_sleep(result, lambda _: None)
     assert world.run() == "suspend"
-    monkeypatch.delitem(globals(), type(result).__name__)
-    monkeypatch.setattr(type(result), "__module__", "moved")
+    move(monkeypatch, type(result))
+    world.skip()
+    assert world.run() == verb
+
+
+@pytest.mark.parametrize(("asks", "verb"), [(True, "terminal"), (False, "complete")])
+def test_isinstance_fails_the_job_after_the_class_of_a_restored_object_has_moved(monkeypatch, asks, verb):
+    kind = Blocked
+
+    async def task():
+        job = current_job()
+        [result] = await asyncio.gather(job.astep("screen", lambda: kind(1)))
+        await job.asleep_for("nap", 1)
+        return asks and isinstance(result, kind)
+
+    world = Simulation(task)
+    assert world.run() == "suspend"
+    move(monkeypatch, kind)
     world.skip()
     assert world.run() == verb
 

@@ -142,6 +142,10 @@ def is_secret(name: object, value: object) -> bool:
     return isinstance(text, str) and value is not None and not isinstance(value, bool) and _REDACTOR.is_secret(text)
 
 
+def has_credential(text: str) -> bool:
+    return _REDACTOR.redact(text) != text
+
+
 def _data_of(value: Any) -> dict[str, Any]:
     """Leaves out the headers and body of a request, and the settings of a client, where credentials have any name."""
     kind = type(value)

@@ -10,7 +10,7 @@ from typing import Any, NoReturn
 from .._records import Wire
 from .._wire.json import encode
 from .._wire.snapshot import Codec, Unsupported, class_name, find_classes, restore, snapshot
-from .error_fields import is_secret
+from .error_fields import has_credential, is_secret
 from .gate import Gate
 
 # A job's 1,000 steps then fit its journal, even if the task ignores them all.
@@ -47,7 +47,10 @@ def load_object(gate: Gate, name: str, replay: Wire) -> Any:
     if replay.get("is_enum"):
         # No placeholder could notice a comparison with `is`.
         gate.fail(f"step {name!r} ran, but its member of the enum {replay['classes'][0]} cannot be restored; {_REMEDY}")
-    return LostResult(gate, name, replay["lost"], replay.get("classes", []))
+    classes = replay.get("classes", [])
+    if "snapshot" in replay and not find_classes(classes[0], object):
+        return _ResultWithoutClass(gate, name, f"step {name!r} ran, but its result's class {classes[0]} is missing", [])
+    return LostResult(gate, name, replay["lost"], classes)
 
 
 class _ResultCodec(Codec):
@@ -55,7 +58,7 @@ class _ResultCodec(Codec):
 
     def dump(self, value: Any) -> object:
         kind = type(value)
-        if kind is dict and any(is_secret(*item) for item in value.items()):
+        if _shows_credential(value):
             raise Unsupported
         # A member's value can be any object. A combination of flags has only its value.
         if issubclass(kind, Enum) and value.name in kind.__members__:
@@ -67,6 +70,16 @@ class _ResultCodec(Codec):
             return super().load_object(tag, name, state)
         [kind] = find_classes(name, Enum)
         return kind[state[0]]
+
+
+def _shows_credential(value: Any) -> bool:
+    kind = type(value)
+    if kind is str or kind.__module__ == "pydantic.networks":
+        # A longer text is not stored anyway.
+        return has_credential(str(value)[:_SNAPSHOT_BYTES_MAX])
+    if kind in (list, tuple):
+        return len(value) == 2 and is_secret(*value)
+    return kind is dict and any(is_secret(*item) for item in value.items())
 
 
 class LostResult:
@@ -100,6 +113,14 @@ class LostResult:
 
     def _use(self, *_: object, **__: object) -> NoReturn:
         self._gate.fail(f"{self._reason}; {_REMEDY}")
+
+
+class _ResultWithoutClass(LostResult):
+    """An earlier run had the object itself. Its class may have moved, so `isinstance` and `match` have no answer."""
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        self._use()
 
 
 for _method in (

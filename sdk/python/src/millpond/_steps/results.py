@@ -12,7 +12,7 @@ from .._handle import JobHandle
 from .._records import Wire
 from .._warnings import warn_once
 from .._wire.json import encode
-from .._wire.snapshot import Unsupported
+from .._wire.snapshot import Unsupported, class_name
 from .._wire.typed import Types
 from .call import replay_of
 from .gate import Gate
@@ -27,6 +27,20 @@ def _is_small_scalar(value: object) -> bool:
     if type(value) is str:
         return len(value) < _RESULT_BYTES_MAX // 8 and value.isascii()
     return value is None or type(value) is bool or (type(value) is int and value.bit_length() < 64)
+
+
+def _first_enum(value: object) -> type | None:
+    """Returns the class of the first member of an enum in a value that JSON accepts."""
+    if isinstance(value, dict | list | tuple):
+        return next(filter(None, map(_first_enum, value.values() if isinstance(value, dict) else value)), None)
+    return type(value) if isinstance(value, Enum) else None
+
+
+def _warn_of_value(name: str) -> None:
+    warn_once(
+        f"a step's {name} arrives as its value, so `is` and `isinstance` do not match it; compare it with ==, or use "
+        "job.using(result_type=…)"
+    )
 
 
 class Results:
@@ -68,6 +82,7 @@ class Results:
         if "snapshot" in replay and not self._types.has_result_type:
             with suppress(Unsupported):
                 return restore_object(replay)
+            _warn_of_value(replay["classes"][0])
         if "handles" not in replay and not self._types.has_result_type:
             return entry.get("result")
         root = [entry.get("result")]
@@ -81,14 +96,12 @@ class Results:
 
     def _member_fields(self, result: object) -> Wire:
         """Keeps the member of an enum that is also JSON, unless tasks that format its value would get other text."""
-        if self._types.has_result_type or not isinstance(result, Enum):
+        if self._types.has_result_type:
             return {}
         if isinstance(result, ReprEnum):
             return {"replay": dump_object(result)}
-        warn_once(
-            f"a step's {type(result).__name__} arrives as its value, so `is` and `isinstance` do not match it; use a "
-            "StrEnum or an IntEnum, or job.using(result_type=…)"
-        )
+        if kind := _first_enum(result):
+            _warn_of_value(class_name(kind))
         return {}
 
     def _fields(self, value: object) -> Wire:
