@@ -10,7 +10,7 @@
 //!
 //! Only a client's request may be rejected for damage. Background work passes over the entry, and notes it.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::due::DAMAGED;
@@ -26,9 +26,16 @@ use crate::state::{Core, Task};
 
 const OUTPUT_DAMAGED: &str = "the stored output is damaged";
 
-/// The unfinished jobs with a damaged journal, by delivery. The value is how often the job's steps had been discarded,
-/// since discarding them again repairs it.
-pub(crate) type DamagedJournals = BTreeMap<Sequence, u32>;
+/// The damaged journals of unfinished jobs.
+pub(crate) type DamagedJournals = BTreeSet<JournalName>;
+
+/// Identifies a job's journal beyond the end of a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct JournalName {
+    delivery: Sequence,
+    /// How often the job's steps have been discarded, since that repairs it.
+    resets: u32,
+}
 
 impl JobKey {
     /// Returns the part of a job that this entry holds, if it has a checksum. This is part of the storage format.
@@ -46,16 +53,20 @@ impl JobKey {
 }
 
 impl Job {
-    fn journal_resets(&self) -> u32 {
-        self.row.journal.as_ref().map_or(0, |journal| journal.resets)
+    fn journal_name(&self) -> JournalName {
+        let resets = self.row.journal.as_ref().map_or(0, |journal| journal.resets);
+        JournalName { delivery: self.delivery.sequence, resets }
     }
 }
 
 impl Transaction<'_> {
     /// Has a job failed after this transaction, even if that is rejected.
     pub(super) fn note_damaged_journal(&mut self, job: &Job) {
-        if job.state() <= JobState::Active && !planted!(DamagedJobRunsOn) {
-            self.damaged_journals.insert(job.delivery.sequence, job.journal_resets());
+        // If this transaction is not applied, the sequences of its new jobs go to others. Their first run finds the damage.
+        let is_stored =
+            job.delivery.sequence < self.core.environment.next_sequence || planted!(DamageFollowsSequence);
+        if is_stored && job.state() <= JobState::Active && !planted!(DamagedJobRunsOn) {
+            self.damaged_journals.insert(job.journal_name());
         }
     }
 
@@ -65,12 +76,13 @@ impl Transaction<'_> {
         Rejection::JobDamaged(job.row.id).into()
     }
 
-    /// Rejects the request if it has passed over a damaged step of an unfinished job.
+    /// Returns whether it has passed over a damaged step of an unfinished job.
+    pub(super) fn has_met_damage(&self, job: &Job) -> bool {
+        self.damaged_journals.contains(&job.journal_name())
+    }
+
     pub(super) fn check_no_damage(&self, job: &Job) -> Result<(), Rejection> {
-        if self.damaged_journals.contains_key(&job.delivery.sequence) {
-            return Err(Rejection::JobDamaged(job.row.id));
-        }
-        Ok(())
+        if self.has_met_damage(job) { Err(Rejection::JobDamaged(job.row.id)) } else { Ok(()) }
     }
 
     /// Returns a job's output for the response. If that is damaged, this copy of the job gets an `output_error`.
@@ -104,9 +116,9 @@ impl Transaction<'_> {
     }
 
     /// Returns the job if it has failed it.
-    fn fail_if_damaged(&mut self, delivery: Sequence, resets: u32) -> Step<Option<Job>> {
-        let job = self.delivery(delivery)?.and_then(|row| self.job_of(row));
-        let Some(job) = job.filter(|job| job.journal_resets() == resets) else { return Ok(None) };
+    fn fail_if_damaged(&mut self, journal: JournalName) -> Step<Option<Job>> {
+        let job = self.delivery(journal.delivery)?.and_then(|row| self.job_of(row));
+        let Some(job) = job.filter(|job| job.journal_name() == journal) else { return Ok(None) };
         Ok(self.transition(&job, JobAction::FailTerminal, Some(DAMAGED))?.then_some(job))
     }
 }
@@ -121,14 +133,12 @@ impl Core {
 
     /// Fails some of the jobs that have a damaged journal. One that cannot fail now is noted again by its next run.
     pub(crate) fn fail_damaged_journals(&mut self, stamp: &Stamp) -> Step<()> {
-        let noted: Vec<_> = self.jobs.damaged_journals.clone().into_iter().collect();
+        let noted = self.jobs.damaged_journals.clone();
         let results = self.maintain(stamp, |transaction| {
-            transaction.each_that_fits(&noted, |transaction, (delivery, resets)| {
-                transaction.fail_if_damaged(*delivery, *resets)
-            })
+            transaction.each_that_fits(noted.iter().copied(), Transaction::fail_if_damaged)
         })?;
-        for (delivery, _) in noted.iter().take(results.len()) {
-            self.jobs.damaged_journals.remove(delivery);
+        for journal in noted.iter().take(results.len()) {
+            self.jobs.damaged_journals.remove(journal);
         }
         for job in results.into_iter().flatten() {
             self.jobs.quarantined += 1;

@@ -144,11 +144,17 @@ impl Transaction<'_> {
             end: Offset { digest: job.identity_digest(), ..Offset::default() },
             ..Stream::default()
         });
-        let sources = match self.get_large(&Place::own(job).sources(), stream.source_bytes)? {
-            Some(JobValue::Sources(sources)) => sources,
-            _ => Arc::default(),
-        };
-        Ok(Appender { stream, sources, has_changed_sources: false, items: Vec::new() })
+        let stored = self.get_large(&Place::own(job).sources(), stream.source_bytes)?;
+        let mut appender =
+            Appender { stream, sources: Arc::default(), has_changed_sources: false, items: Vec::new() };
+        if let Some(JobValue::Sources(sources)) = stored {
+            appender.sources = sources;
+        } else if appender.stream.source_bytes > 0 {
+            // Without the list, earlier chunks cannot be discarded when their code runs again.
+            appender.has_changed_sources = true;
+            appender.push(StreamItem::DAMAGE);
+        }
+        Ok(appender)
     }
 
     fn write_stream(&mut self, job: &mut Job, appender: Appender) -> Step<()> {

@@ -249,6 +249,8 @@ pub enum PlantedFault {
     DamagedJobRunsOn,
     /// A step is returned without its damaged result.
     DamagedResultOmitted,
+    /// A job fails for the damage of a redrive that was only validated, because it has got the same sequence.
+    DamageFollowsSequence,
 }
 
 impl PlantedFault {
@@ -396,7 +398,8 @@ impl PlantedFault {
     ];
 
     /// The faults that appear only in the simulation of damaged steps. They are not in [`Self::ALL`].
-    pub const DAMAGE: [Self; 2] = [Self::DamagedJobRunsOn, Self::DamagedResultOmitted];
+    pub const DAMAGE: [Self; 3] =
+        [Self::DamageFollowsSequence, Self::DamagedJobRunsOn, Self::DamagedResultOmitted];
 
     /// The faults that appear only in the simulation of streams. They are not in [`Self::ALL`].
     pub const STREAMS: [Self; 8] = [

@@ -22,6 +22,8 @@ use crate::invariants;
 
 const QUEUE: &str = "q";
 const DEAD: &str = "dead";
+/// A queue whose jobs have no steps.
+const OTHER: &str = "other";
 const JOBS: usize = 6;
 /// The number of rounds with faults.
 const ROUNDS: u64 = 400;
@@ -67,7 +69,7 @@ impl Simulation for World {
 
     fn check_commit(&mut self) -> Verdict {
         let before = std::mem::replace(&mut self.stored, Stored::read(self.driver.dump()?)?);
-        for job in self.stored.jobs.values().filter(|job| *job.queue == *QUEUE) {
+        for job in self.stored.jobs.values() {
             let was_failed = before.jobs.get(&job.order()).is_some_and(|was| was.state() == JobState::Failed);
             if job.state() == JobState::Failed && !was_failed {
                 demand!(is_damaged(&self.stored, job), "an intact job has failed: {job:?}");
@@ -147,14 +149,26 @@ fn signal(id: JobId) -> JobCommand {
     JobCommand::Signal(QUEUE.into(), signal.into())
 }
 
-fn settle(action: JobAction, id: JobId, discard_steps: bool) -> JobCommand {
+fn target(id: JobId, discard_steps: bool) -> JobTarget {
     let mut target = JobTarget::default();
     target.id = id;
     target.discard_steps = discard_steps;
+    target
+}
+
+fn settle(action: JobAction, target: JobTarget) -> JobCommand {
     let mut settle = SettleJobs::default();
     settle.action = action;
     settle.jobs = vec![target];
     JobCommand::Settle(QUEUE.into(), settle)
+}
+
+/// Releases a job until its first step ends, which it has.
+fn suspend(job: &Job) -> JobCommand {
+    let mut target = target(job.row.id, false);
+    target.generation = Some(job.delivery.lease_generation);
+    target.wait_for = vec![0];
+    settle(JobAction::Release, target)
 }
 
 impl World {
@@ -173,7 +187,7 @@ impl World {
 
     /// Leaves active jobs that each have a step and a signal. They never run out of retries or expire.
     fn set_up(&mut self) -> Verdict {
-        for (name, dead_letter) in [(DEAD, None), (QUEUE, Some(DEAD.into()))] {
+        for (name, dead_letter) in [(DEAD, None), (OTHER, None), (QUEUE, Some(DEAD.into()))] {
             let mut change = JobQueueChange::default();
             change.options.dead_letter = Some(dead_letter);
             change.options.retry_limit = Some(1_000);
@@ -210,7 +224,7 @@ impl World {
         let random = &mut self.driver.streams.workload;
         let Some(job) = random.pick(&jobs) else { return fetch(1) };
         let id = job.row.id;
-        match random.below(9) {
+        match random.below(13) {
             0 => JobCommand::Steps(QUEUE.into(), id, 0),
             1 => JobCommand::StoreSteps(QUEUE.into(), jobs.iter().map(|job| pay(job, "2")).collect()),
             2 => {
@@ -219,14 +233,17 @@ impl World {
                 JobCommand::StoreSteps(QUEUE.into(), vec![wait])
             }
             3 => signal(id),
-            4 => settle(JobAction::Release, id, false),
-            5 => settle(JobAction::Retry, id, random.chance(300)),
-            6 => {
+            4 => settle(JobAction::Release, target(id, false)),
+            5 => settle(JobAction::Retry, target(id, random.chance(300))),
+            6 | 7 => {
                 let letters = self.stored.jobs.values().filter(|job| *job.queue == *DEAD);
                 let mut redrive = Redrive::default();
                 redrive.ids = letters.map(|letter| letter.row.id).take(1).collect();
+                redrive.validate_only = random.chance(700);
                 JobCommand::Redrive(DEAD.into(), redrive)
             }
+            8 | 9 => JobCommand::Send(OTHER.into(), vec![NewJob::default(); 3]),
+            10 => suspend(job),
             _ => fetch(2),
         }
     }

@@ -6,7 +6,7 @@ use crate::apply::Step;
 use crate::job::limits::CHUNK_OVERHEAD_BYTES;
 use crate::job::stream::{Offset, digest};
 use crate::job::transaction::{Job, Tally, Transaction};
-use crate::job::{GapReason, JobReport, JobState, StreamItem};
+use crate::job::{JobReport, JobState, StreamItem};
 use crate::planted;
 use crate::queue::DeliveryState;
 use crate::stamp::mix;
@@ -216,7 +216,7 @@ impl Viewer {
         let mut later = self.cursor.offset.page + 1..self.job.stream_pages();
         let intact = later.find_map(|number| transaction.stream_page(&self.job, number).transpose());
         self.cursor.offset = intact.transpose()?.map_or(self.job.stream_end(), |page| page.start);
-        self.add(JobEvent::Item(StreamItem::Gap { source: 0, reason: GapReason::Dropped }));
+        self.add(JobEvent::Item(StreamItem::DAMAGE));
         Ok(())
     }
 

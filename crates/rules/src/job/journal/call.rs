@@ -112,6 +112,17 @@ impl Transaction<'_> {
         self.core.jobs.queues.get(&queue).map_or(Ok(None), |queue| self.load_stored(queue, id))
     }
 
+    /// Has the job failed whose step is a call with a damaged outcome, since that may never end.
+    fn note_damaged_outcome(&mut self, id: Sequence) -> Step<()> {
+        let Some(call) = self.stored_call(id)? else { return Ok(()) };
+        let Some(parent) = self.parent_of(&call)? else { return Ok(()) };
+        let step = self.step_of(&parent, call.number)?;
+        if step.is_some_and(|step| step.row.call.as_ref().is_some_and(|own| own.id == id)) {
+            self.note_damaged_journal(&parent);
+        }
+        Ok(())
+    }
+
     /// Stores the calls that have changed, and brings each into line with its step.
     pub(in crate::job) fn write_calls(&mut self) -> Step<()> {
         self.follow_replacements()?;

@@ -140,7 +140,11 @@ impl Transaction<'_> {
             let can_fail = |row: &StepRow| {
                 row.is_failure() || matches!(row.kind, StepKind::Call | StepKind::Wait) && !row.is_pending()
             };
-            let Some(old) = transaction.step_of(job, number)?.filter(|step| can_fail(&step.row)) else {
+            let stored = transaction.step_of(job, number)?;
+            if transaction.has_met_damage(job) {
+                return Ok(None);
+            }
+            let Some(old) = stored.filter(|step| can_fail(&step.row)) else {
                 let limit = "the number of a wait or a call that has ended, or a run that has failed";
                 return Err(Rejection::out_of_range(field, number, limit).into());
             };
@@ -152,9 +156,9 @@ impl Transaction<'_> {
             row.superseded = !row.is_pending() && (!row.is_final || planted!(FinalFailureSuperseded));
             row.failed_attempt |= row.is_failure() && action != JobAction::Release;
             transaction.rewrite(&mut next, &old.row, &step);
-            Ok(old.row.name.clone())
+            Ok(Some(old.row.name.clone()))
         })?;
-        next.failed_step = names.into_iter().next();
+        next.failed_step = names.into_iter().flatten().next();
         self.replace(job, &next).map(|()| next)
     }
 

@@ -35,6 +35,10 @@ impl Transaction<'_> {
         resume_after: Option<Span>,
     ) -> Step<Timestamp> {
         let steps = self.each(numbers, |transaction, number| transaction.step_of(job, *number))?;
+        // The job is about to fail, which must not keep the other jobs of the request from being released.
+        if self.has_met_damage(job) {
+            return Ok(self.now);
+        }
         let mut awaited = Vec::new();
         for (number, step) in numbers.iter().zip(steps) {
             let limit = || format!("the number of one of the job's {} steps", job.journal_length());

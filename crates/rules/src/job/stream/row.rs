@@ -167,6 +167,9 @@ pub enum StreamItem {
 }
 
 impl StreamItem {
+    /// The gap that stands for damage. No source has its number, so it is never discarded.
+    pub(in crate::job) const DAMAGE: Self = Self::Gap { source: 0, reason: GapReason::Dropped };
+
     pub(in crate::job) fn size_bytes(&self) -> u64 {
         let held = match self {
             Self::Chunk { step, data, .. } => data.len() + step.as_deref().map_or(0, str::len),

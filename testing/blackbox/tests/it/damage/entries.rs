@@ -285,3 +285,53 @@ fn a_stream_goes_on_after_its_last_page_is_damaged() {
         assert_eq!(follow(&mut client, &lease["id"]).0, [Value::Null, json!("later")]);
     });
 }
+
+#[test]
+fn a_viewer_gets_a_gap_where_damage_keeps_chunks_from_being_discarded() {
+    on_both_stores(|launch, tables| {
+        let server = launch.start();
+        let mut client = server.client();
+        post(&mut client, "jobQueues?queue_id=q", &json!({}));
+        post(&mut client, "jobQueues/q:send", &json!({ "jobs": [{}] }));
+        let lease = fetch(&mut client, "q");
+        let report = json!({ "number": 1, "chunks": [{ "data": "first run" }] });
+        post(&mut client, "jobQueues/q:report", &with(&lease, report));
+        post(&mut client, "jobQueues/q:release", &json!({ "jobs": [lease] }));
+        server.stop();
+        tables.execute("update record set value = '' where key like '%/sources'");
+
+        let server = launch.start();
+        let mut client = server.client();
+        let lease = fetch(&mut client, "q");
+        assert_eq!(follow(&mut client, &lease["id"]).0, [json!("first run"), Value::Null]);
+    });
+}
+
+#[test]
+fn a_caller_fails_if_damage_would_keep_it_waiting_for_a_deleted_queue() {
+    on_both_stores(|launch, tables| {
+        let server = launch.start();
+        let mut client = server.client();
+        for queue in ["q", "children"] {
+            post(&mut client, &format!("jobQueues?queue_id={queue}"), &json!({}));
+        }
+        post(&mut client, "jobQueues/q:send", &json!({ "jobs": [{}] }));
+        let lease = fetch(&mut client, "q");
+        let path = format!("jobQueues/q/jobs/{}", lease["id"].as_str().unwrap());
+        let generation = &lease["lease_generation"];
+        let call = json!({ "lease_generation": generation, "name": "part", "total": 1, "jobs": [{ "queue": "children" }] });
+        post(&mut client, &format!("{path}:call"), &call);
+        post(
+            &mut client,
+            "jobQueues/q:release",
+            &json!({ "jobs": [with(&lease, json!({ "wait_for": [0] }))] }),
+        );
+        server.stop();
+        tables.execute("update record set value = '' where key like '%/outcome/%'");
+
+        let server = launch.start();
+        let mut client = server.client();
+        client.call("DELETE", "/v1/jobQueues/children", &[], None).unwrap();
+        eventually("the caller fails", || get(&mut client, &path)["state"] == "failed");
+    });
+}

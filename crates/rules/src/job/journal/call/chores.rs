@@ -141,7 +141,9 @@ impl Transaction<'_> {
             if outcome.state != ChildState::Deleted {
                 return transaction.replace_pending(id, index, outcome.clone());
             }
-            let Some(pending) = transaction.outcome(id, index, 1)? else { return Ok(()) };
+            let Some(pending) = transaction.outcome(id, index, 1)? else {
+                return transaction.note_damaged_outcome(id);
+            };
             transaction.replace_pending(id, index, transaction.deleted_outcome(&pending))
         })?;
         if done.len() == page.len() {
@@ -188,8 +190,11 @@ impl Transaction<'_> {
     /// Returns the position at which the pass continues.
     fn pass_children(&mut self, call: &CallRow, from: u32, most: usize) -> Step<Option<u32>> {
         let id = call.progress.id;
-        let Found { outcomes: pending, next, .. } =
+        let Found { outcomes: pending, next, has_damage } =
             self.find_outcomes(call, from, &[ChildState::Pending], most, most)?;
+        if has_damage {
+            self.note_damaged_outcome(id)?;
+        }
         let done = self.each_that_fits(&pending, |transaction, (index, outcome)| {
             let job = transaction.awaited_job(outcome)?;
             match job.filter(|job| outcome.existing || job.row.is_child_at(id, *index)) {

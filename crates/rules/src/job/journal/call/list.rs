@@ -19,7 +19,7 @@ pub(super) struct Found {
     /// The position at which the search continues.
     pub(super) next: Option<u32>,
     /// Whether it has passed over a damaged outcome.
-    has_damage: bool,
+    pub(super) has_damage: bool,
 }
 
 /// Arguments of [`crate::JobCommand::Children`].
