@@ -44,11 +44,13 @@ pub enum Cause {
     Damaged,
     /// An invariant keeps being violated.
     Panic,
+    /// It is kept closed, because the clocks of the database and the server disagree.
+    Clock,
 }
 
 impl Cause {
     /// Every cause.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::WriteHangs,
         Self::ReadHangs,
         Self::OpenHangs,
@@ -59,6 +61,7 @@ impl Cause {
         Self::Corrupt,
         Self::Damaged,
         Self::Panic,
+        Self::Clock,
     ];
 
     /// Returns its name in the API, the log and the metrics.
@@ -75,13 +78,14 @@ impl Cause {
             Self::Corrupt => "corrupt",
             Self::Damaged => "damaged",
             Self::Panic => "panic",
+            Self::Clock => "clock",
         }
     }
 
-    /// Returns whether the store makes no progress. The other causes lie in the data, and last until an operator acts.
+    /// Returns whether the store makes no progress. The other causes last until an operator acts.
     #[must_use]
     pub fn is_stall(self) -> bool {
-        !matches!(self, Self::Full | Self::Corrupt | Self::Damaged | Self::Panic)
+        !matches!(self, Self::Full | Self::Corrupt | Self::Damaged | Self::Panic | Self::Clock)
     }
 
     /// Returns `stalled` or `failed`.
@@ -95,6 +99,7 @@ impl Cause {
         match (error.kind, error.known_cause()) {
             (StoreErrorKind::Corrupt, _) => Self::Damaged,
             (StoreErrorKind::Full, _) => Self::Full,
+            (_, Some(StoreCause::ClocksDisagree)) => Self::Clock,
             (_, Some(StoreCause::LockTimeout)) => Self::Locked,
             _ => Self::Unavailable,
         }
@@ -146,6 +151,9 @@ struct Failures {
     count: u32,
     first_at: Duration,
     last_at: Duration,
+    /// Whether a commit has succeeded since. The series goes on with the next failure, because a lock on one table, or a
+    /// damaged page, fails only some operations.
+    has_recovered: bool,
 }
 
 impl Failures {
@@ -155,7 +163,8 @@ impl Failures {
 
     fn sign(&self, now: Duration) -> Option<Sign> {
         let is_lasting = self.count >= FAILURES_MIN && self.last_at >= self.first_at + STALL_AFTER;
-        (is_lasting && !self.has_expired(now)).then_some(Sign { cause: self.cause, since: self.first_at })
+        (is_lasting && !self.has_recovered && !self.has_expired(now))
+            .then_some(Sign { cause: self.cause, since: self.first_at })
     }
 }
 
@@ -188,19 +197,18 @@ impl Health {
 
     /// Records a successful commit that started at `begun`.
     pub(crate) fn note_commit(&self, begun: Duration) {
-        lock(&self.history).failures.take_if(|failures| begun >= failures.last_at + PROOF_AFTER);
+        if let Some(failures) = &mut lock(&self.history).failures {
+            failures.has_recovered |= begun >= failures.last_at + PROOF_AFTER;
+        }
     }
 
     /// Records a failed operation.
     pub(crate) fn note_failure(&self, cause: Cause, now: Duration) {
         let mut history = lock(&self.history);
         let earlier = history.failures.take().filter(|failures| !failures.has_expired(now));
-        history.failures = Some(match earlier {
-            Some(earlier) => {
-                Failures { cause, count: earlier.count.saturating_add(1), last_at: now, ..earlier }
-            }
-            None => Failures { cause, count: 1, first_at: now, last_at: now },
-        });
+        let (count, first_at) = earlier.map_or((0, now), |earlier| (earlier.count, earlier.first_at));
+        let count = count.saturating_add(1);
+        history.failures = Some(Failures { cause, count, first_at, last_at: now, has_recovered: false });
     }
 
     /// Records a failed attempt to open the store, which has been closed `since` then.
@@ -300,6 +308,17 @@ mod tests {
         assert_eq!(cause(&health, 60), None);
         health.note_commit(at(35));
         assert_eq!(cause(&health, 35), None);
+    }
+
+    #[test]
+    fn failures_that_recur_between_successful_commits_are_a_stall() {
+        let health = Health::default();
+        for second in [0, 16, 32] {
+            health.note_failure(Cause::Locked, at(second));
+            assert_eq!(cause(&health, second), (second == 32).then_some(Cause::Locked));
+            health.note_commit(at(second + 6));
+            assert_eq!(cause(&health, second + 6), None);
+        }
     }
 
     #[test]

@@ -79,6 +79,9 @@ pub enum StoreCause {
     /// Another backup is writing to the same directory, or one was killed.
     #[error("backup unfinished")]
     BackupUnfinished,
+    /// The clock has jumped since the last commit, and a reference clock contradicts that.
+    #[error("clocks disagree")]
+    ClocksDisagree,
     /// Another process serves the data directory or schema.
     #[error("in use")]
     InUse,

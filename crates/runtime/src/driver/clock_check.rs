@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use millpond_rules::limits::CLOCK_SKEW_MAX;
 use millpond_rules::time::Timestamp;
-use millpond_store::{StoreError, StoreErrorKind};
+use millpond_store::{StoreCause, StoreError, StoreErrorKind};
 
 use crate::clock::Clock;
 
@@ -52,7 +52,8 @@ impl ClockCheck {
             if stored == Timestamp::ZERO { self.has_refused } else { !is_close(stored.as_millis(), now) };
         if has_jumped {
             self.has_refused = true;
-            return Err(StoreError::new(StoreErrorKind::Unavailable, CLOCKS_DISAGREE));
+            let error = StoreError::new(StoreErrorKind::Unavailable, CLOCKS_DISAGREE);
+            return Err(error.with_cause(StoreCause::ClocksDisagree));
         }
         self.admitted.insert(name.into());
         Ok(())

@@ -136,16 +136,11 @@ impl Slot {
         self.set_failed(true);
     }
 
-    /// Handles a failure now, or on an apply thread if that would wait for a write. Either way, another turn follows.
-    pub(super) fn fail_soon(self: &Arc<Self>, shared: &Shared, state: &mut State, failure: Failure) {
-        let is_writing = self.store.try_lock().is_err();
-        if is_writing {
-            self.set_failed(true);
-            self.set_open(false);
-            state.postponed = Some(failure);
-        } else {
-            self.fail(shared, state, failure);
-        }
+    /// Leaves a failure to the next turn on an apply thread, because closing the store waits for its writes.
+    pub(super) fn fail_soon(self: &Arc<Self>, state: &mut State, failure: Failure) {
+        self.set_failed(true);
+        self.set_open(false);
+        state.postponed = Some(failure);
         self.queue();
     }
 
@@ -158,8 +153,10 @@ impl Slot {
         // Read before responding, so that `unavailable_wait` is measured from the failure.
         let now = shared.clock.read().monotonic;
         self.enough.store(0, Ordering::SeqCst);
+        let closing = self.watch(Cause::WriteHangs);
         *lock(&self.store) = None;
         lock(&self.readers).clear();
+        drop(closing);
         let is_panic = matches!(failure, Failure::Panic);
         let (doubt, unknown, error) = match failure {
             Failure::Commit(CommitFailure { unknown, error }) => (Doubt::First, unknown, error),

@@ -74,7 +74,7 @@ impl Slot {
         }
         if let Some(failure) = failure {
             self.carry_out(shared, state, &mut actions);
-            self.fail_soon(shared, state, failure);
+            self.fail_soon(state, failure);
             return;
         }
         self.step(shared, state, &mut actions);

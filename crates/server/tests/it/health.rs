@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_runtime::{Cause, Engine, EngineSettings, STALL_AFTER};
+use millpond_runtime::{CLOCKS_DISAGREE, Cause, Engine, EngineSettings, STALL_AFTER};
 use millpond_store::{MemoryDisk, StoreCause, StoreError, StoreErrorKind};
 use millpond_test_wait::eventually_async;
 use serde_json::json;
@@ -61,7 +61,8 @@ async fn assert_reports(server: &Server, expected: Option<(&str, &str)>, readine
         format!(r#"millpond_environment_unhealthy{{environment="{HOME}",state="{state}",cause="{cause}"}} 1"#)
     };
     assert_eq!(series, Vec::from_iter(expected.map(sample)));
-    assert_eq!(server.get("/readyz").await.status, readiness);
+    // Readiness passes if listing the environments is slow.
+    eventually_async("readiness agrees", async || server.get("/readyz").await.status == readiness).await;
     assert_eq!(server.get("/healthz").await.status, 200);
 }
 
@@ -140,6 +141,17 @@ async fn a_corrupt_environment_leaves_the_server_ready_only_among_others() {
 }
 
 #[tokio::test]
+async fn an_environment_that_a_wrong_clock_keeps_closed_leaves_the_server_ready() {
+    let World { server, disk, .. } = World::closed().await;
+    let refuse = || {
+        StoreError::new(StoreErrorKind::Unavailable, CLOCKS_DISAGREE).with_cause(StoreCause::ClocksDisagree)
+    };
+    disk.fail_opens(HOME, Some(refuse));
+    assert_eq!(server.get("/v1/queues").await.code(), "storage_unavailable");
+    assert_reports(&server, Some(("failed", "clock")), 200).await;
+}
+
+#[tokio::test]
 async fn a_full_disk_is_reported_and_leaves_the_server_ready() {
     let disk = MemoryDisk::default();
     let server = Server::over(Engine::start(EngineSettings::default(), Arc::new(disk.clone()))).await;
@@ -191,11 +203,12 @@ async fn the_checks_respond_while_more_environments_hang_than_there_are_threads(
         disk.begun(name).await;
     }
     clock.advance(STALL_AFTER);
-    let blocked = eventually_async("the idle environment waits for a writer", async || {
+    eventually_async("the idle environment waits for a writer", async || {
         server.engine.nudge();
-        server.engine.problems().into_iter().find(|problem| &*problem.environment == HOME)
-    });
-    assert_eq!(blocked.await.cause, Cause::WritersBlocked);
+        let mut problems = server.engine.problems().into_iter();
+        problems.any(|problem| &*problem.environment == HOME && problem.cause == Cause::WritersBlocked)
+    })
+    .await;
     for path in ["/healthz", "/metrics", "/v1/servers"] {
         assert_succeeds(begin(address, &format!("GET {path}"), "").await).await;
     }

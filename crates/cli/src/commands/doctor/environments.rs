@@ -32,6 +32,10 @@ fn judge_problem(EnvironmentProblem { environment, state, cause, .. }: &Environm
         "corrupt" => ("its stored data cannot be opened", damage),
         "damaged" => ("reads or writes keep meeting damaged data", damage),
         "panic" => ("the server keeps violating an invariant", "report this bug, with the server's log"),
+        "clock" => (
+            "the clocks of the database and the server differ by over an hour",
+            "correct the wrong clock or, if the database's is right, restart with --trust-database-clock",
+        ),
         _ => ("this version does not know the cause", READ_LOG),
     };
     let verb = if state == "failed" { "has" } else { "is" };
