@@ -2,7 +2,9 @@
 
 import asyncio
 import enum
+import importlib
 import json
+import sys
 import threading
 from dataclasses import dataclass
 from datetime import date
@@ -163,3 +165,25 @@ def test_a_placeholder_that_0_5_0_has_stored_can_still_be_ignored():
     world.write([{"kind": "run", "name": "screen", "occurrence": 1, "order": 1, "replay": {"lost": "not JSON"}}])
     world.result()
     assert seen == [False, False]
+
+
+@pytest.mark.parametrize(("is_deleted", "verb"), [(False, "complete"), (True, "terminal")])
+def test_a_class_that_only_its_step_imports_has_not_moved(monkeypatch, tmp_path, is_deleted, verb):
+    source = tmp_path / "receipts.py"
+    source.write_text("import dataclasses\n@dataclasses.dataclass\nclass Receipt:\n    number: int\n")
+    monkeypatch.syspath_prepend(tmp_path)
+
+    def task():
+        job = current_job()
+        result = job.step("charge", lambda: importlib.import_module("receipts").Receipt(1))
+        job.sleep_for("nap", 1)
+        return isinstance(result, Exception)
+
+    world = Simulation(task)
+    assert world.run() == "suspend"
+    sys.modules.pop("receipts").Receipt.__module__ = "another_process"
+    if is_deleted:
+        source.unlink()
+        importlib.invalidate_caches()
+    world.skip()
+    assert world.run() == verb

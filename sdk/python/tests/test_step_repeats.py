@@ -103,6 +103,36 @@ def test_an_endless_loop_around_gather_is_cancelled_after_a_refused_repeat_and_c
     assert (handle.get().state, provider.charged, closed) == ("completed", "a", ["closed"] * 2)
 
 
+def test_the_branches_of_one_wide_gather_all_clean_up_after_a_refused_repeat(local, drain):
+    provider = Provider(1)
+    closed = []
+
+    async def item(number, go):
+        try:
+            await go.wait()
+            await current_job().astep(f"item-{number}", int)
+        finally:
+            await asyncio.sleep(0.05)
+            closed.append(number)
+
+    async def charge(go):
+        try:
+            for _ in range(2):
+                with suppress(ConnectionError):
+                    return await current_job().astep("charge", provider.charge, "a")
+        finally:
+            go.set()
+
+    @local.task(**AT_ONCE)
+    async def pay():
+        go = asyncio.Event()
+        await asyncio.gather(charge(go), *(item(number, go) for number in range(30)), return_exceptions=True)
+
+    handle = pay.enqueue()
+    drain()
+    assert (handle.get().state, sorted(closed)) == ("completed", sorted([*range(30)] * 2))
+
+
 def test_a_loop_that_catches_everything_lets_other_coroutines_run():
     provider = Provider(1)
 

@@ -3,8 +3,11 @@
 A task may ignore such a result, so one that cannot be restored becomes a placeholder, which fails the job if it is used.
 """
 
+import sys
 from contextlib import suppress
 from enum import Enum
+from importlib.util import find_spec
+from itertools import accumulate
 from typing import Any, NoReturn
 
 from .._records import Wire
@@ -48,9 +51,22 @@ def load_object(gate: Gate, name: str, replay: Wire) -> Any:
         # No placeholder could notice a comparison with `is`.
         gate.fail(f"step {name!r} ran, but its member of the enum {replay['classes'][0]} cannot be restored; {_REMEDY}")
     classes = replay.get("classes", [])
-    if "snapshot" in replay and not find_classes(classes[0], object):
+    if "snapshot" in replay and _has_moved(classes[0]):
         return _ResultWithoutClass(gate, name, f"step {name!r} ran, but its result's class {classes[0]} is missing", [])
     return LostResult(gate, name, replay["lost"], classes)
+
+
+def _has_moved(name: str) -> bool:
+    """Returns whether a class is gone, and not just defined or imported by a step that this process has not run."""
+    module, _, path = name.partition(":")
+    if "<locals>" in path or find_classes(name, object):
+        return False
+    # `find_spec` imports a module's parent, so it is only asked for the first one that is not loaded.
+    lineage = accumulate(module.split("."), "{}.{}".format)
+    unloaded = next((each for each in lineage if each not in sys.modules), None)
+    with suppress(ImportError):
+        return unloaded is None or find_spec(unloaded) is None
+    return True
 
 
 class _ResultCodec(Codec):

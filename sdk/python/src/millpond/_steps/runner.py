@@ -47,6 +47,7 @@ class Steps:
         self.repeats = Repeats(context.id, store.scope, self.journal, self.writer)
         self.has_cancelled_task = False
         self._refused_calls = 0
+        self._awaited_at_refusal: object = None
         self._lanes: dict[object, Lane] = {}
         self._has_run_steps = False
         self._has_raised = False
@@ -179,6 +180,7 @@ class Steps:
         self.repeats.free()
         self.suspension.free()
         self._lanes.clear()
+        self._awaited_at_refusal = None
         return [self.gate.verdict, *self.gate.snoozes, *self.failures.free()]
 
     def _refuse(self, name: str, cause: BaseException | None, remedy: str) -> NoReturn:
@@ -192,10 +194,14 @@ class Steps:
         self._refused_calls += 1
         if self._refused_calls <= _REFUSED_CALLS_MAX:
             return
-        if isinstance(lane, LoopLane) and not self.context._has_ended and not self._in_flight():
-            main = lane.branches.main
-            # A task that awaits anything but its branches may be cleaning up.
-            if main and not main.cancelling() and lane.activities().get(main) is Activity.BLOCKED:
+        if isinstance(lane, LoopLane) and (main := lane.branches.main):
+            # The branches of one wide `gather` are no loop, and must be left to clean up.
+            awaited = getattr(main, "_fut_waiter", None)
+            is_next_round = self._awaited_at_refusal not in (None, awaited)
+            self._awaited_at_refusal = awaited
+            # A task that awaits anything but its branches may be cleaning up too.
+            is_blocked = not self._in_flight() and lane.activities().get(main) is Activity.BLOCKED
+            if is_next_round and is_blocked and not self.context._has_ended and not main.cancelling():
                 self.has_cancelled_task = main.cancel()
         # Only its timeout ends a loop that catches `BaseException`, and other jobs must go on meanwhile.
         yield Sleep(CHECK_INTERVAL)
