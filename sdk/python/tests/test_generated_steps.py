@@ -313,6 +313,7 @@ class World(Simulation):
         self.see(site, "signal", data, is_positional=True)
 
     async def calls(self, node, site):
+        self.unrepeated = None
         payloads = [[site, at, state] for at, state in enumerate(node.endings)]
         jobs = map(self.app.job_queue("children").prepare, payloads)
         options = {"timeout": node.timeout, "return_exceptions": node.return_exceptions}

@@ -133,6 +133,29 @@ def test_the_branches_of_one_wide_gather_all_clean_up_after_a_refused_repeat(loc
     assert (handle.get().state, sorted(closed)) == ("completed", sorted([*range(30)] * 2))
 
 
+def test_items_that_each_begin_with_a_call_get_their_own_keys(local, drain):
+    keys = set()
+
+    def decline():
+        keys.add(current_step().idempotency_key)
+        raise ConnectionError
+
+    @local.task
+    def price(item):
+        return item
+
+    @local.task(**AT_ONCE)
+    def pay():
+        for item in "ab":
+            current_job().call("price", price.prepare(item))
+            with suppress(ConnectionError):
+                current_job().step("charge", decline)
+
+    handle = pay.enqueue()
+    drain()
+    assert (handle.get().state, len(keys)) == ("completed", 2)
+
+
 def test_a_loop_that_catches_everything_lets_other_coroutines_run():
     provider = Provider(1)
 

@@ -96,7 +96,7 @@ class Run {
   #seen = []
   /** What the handler had seen when it called each child. */
   #seenBefore = new Map()
-  /** By name, the site of a failure that has read its key, until a step of that name, a sleep or a wait follows it. */
+  /** By name, the site of a failure that has read its key, until a step of that name, a sleep, a wait or a call follows it. */
   #unrepeated = new Map()
   #loop = { stopProgress() {}, completeWithFetch() {}, keepSlot: () => () => {}, onOutlived() {} }
   #world
@@ -119,8 +119,8 @@ class Run {
     const { type, ms, signalMs, timeoutMs } = statement
     const name = world.case.sharesNames ? statement.name : site
     if (type === 'step') return this.observe(site, this.#step(statement, site, name))
-    if (type === 'call') return this.observe(site, this.#callChildren(statement, site, name))
     this.#unrepeated.clear()
+    if (type === 'call') return this.observe(site, this.#callChildren(statement, site, name))
     if (type === 'sleep')
       return this.observe(
         site,

@@ -89,6 +89,11 @@ class Repeats:
                 self._immediate[call] = failed
         return self._raised.get(name)
 
+    def note_start(self, kind: str) -> None:
+        """Programs for 0.5 rely on a new key for a step that follows a `job.call`."""
+        if kind == "call":
+            self._keyed.clear()
+
     def has_read_key(self, call: Call) -> bool:
         return call.key in self._read
 

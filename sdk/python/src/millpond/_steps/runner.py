@@ -79,6 +79,7 @@ class Steps:
             with self.gate.lock:
                 if self.gate.is_open:
                     self.failures.note_start()
+                    self.repeats.note_start(kind)
                     task = current_task() if isinstance(lane, LoopLane) else None
                     return [self.journal.open(kind, name, lane.after, task) for name in names]
                 self.suspension.note_late_branch()

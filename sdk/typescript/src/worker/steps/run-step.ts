@@ -67,7 +67,7 @@ interface Step {
   /** Whether this or an earlier try has read that key, so that a service may have acted on it. */
   hasReadKey: boolean
   predecessor: Predecessor | undefined
-  /** The failed call of its name that has read its key, if no sleep or wait has followed that. */
+  /** The failed call of its name that has read its key, if no sleep, wait or `job.call` has followed that. */
   repeats: Call | undefined
 }
 
@@ -106,7 +106,7 @@ export class RunSteps {
       run,
       options,
       predecessor,
-      repeats: keyed && runner.waitedFrom < keyed.position ? keyed.call : undefined,
+      repeats: keyed && runner.waitedFrom < keyed.position && !followsCall(call, keyed) ? keyed.call : undefined,
       keyOccurrence: isRetry ? predecessor.keyOccurrence : call.occurrence,
       hasReadKey: call.stored?.replay?.readKey === true || (isRetry && predecessor.hasReadKey)
     }
@@ -293,6 +293,11 @@ function isPaced(call: Call, { position }: Predecessor): boolean {
     else if (earlier.label === call.label) followsSuccess = true
   }
   return false
+}
+
+/** Returns whether a `job.call` lies between a step and its failure. Programs for 0.5 rely on a new key then. */
+function followsCall(step: Call, { position }: Predecessor): boolean {
+  return step.path().some((earlier) => earlier.kind === 'call' && earlier.position >= position)
 }
 
 function ambiguousKey({ label, occurrence }: Call, keyOccurrence: number): string {
