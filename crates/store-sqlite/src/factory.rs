@@ -23,7 +23,7 @@ use crate::connection::{Database, Missing};
 use crate::error::{before_commit, is_full, log_removal, of_file};
 use crate::lineage::{MISSING_COMMITS_ADVICE, Mark, MarkerFiles, MarkerStore};
 use crate::migrate::Schema;
-use crate::recovery::{FileSystem, make_names_durable, make_wal_durable};
+use crate::recovery::{FileSystem, make_names_durable, make_rollback_durable, make_wal_durable};
 use crate::redo::{self, RedoFiles};
 use crate::settings::SqliteSettings;
 use crate::space::{FileSpace, Space, with_reserve};
@@ -357,6 +357,9 @@ impl FactoryState {
     fn recover_once(&self, database: &Database, entry: &Entry) -> Result<(), StoreError> {
         if self.recovered().contains(&entry.file) {
             return Ok(());
+        }
+        if entry.missing == Missing::Create {
+            make_rollback_durable(database, &*self.files)?;
         }
         make_wal_durable(database, entry.missing, &*self.files)?;
         self.recovered().insert(entry.file.clone());

@@ -38,6 +38,20 @@ pub(crate) fn make_names_durable(database: &Database, files: &dyn WalFiles) -> R
     files.flush_directory_of(&database.path).map_err(of_file(context))
 }
 
+/// Flushes a new database whose creation was rolled back. SQLite deletes the rollback journal of an empty file, and a power
+/// failure could then bring back a torn first page. Such a database has no commits, and so no locks to lose.
+pub(crate) fn make_rollback_durable(database: &Database, files: &dyn WalFiles) -> Result<(), StoreError> {
+    let mut journal = database.path.clone().into_os_string();
+    journal.push("-journal");
+    if !files.may_exist(Path::new(&journal)) {
+        return Ok(());
+    }
+    match files.rewrite(&database.path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        result => result.map_err(of_file(format!("flushing {}", database.path.display()))),
+    }
+}
+
 /// Rewrites and flushes a database's WAL, if it has one. A clean stop leaves none.
 pub(crate) fn make_wal_durable(
     database: &Database,
@@ -64,7 +78,7 @@ pub(crate) fn make_wal_durable(
 /// The WAL files of a real data directory.
 ///
 /// Closing a descriptor drops all the process's POSIX locks on its file. SQLite locks the database and its `-shm`
-/// file, so neither may be opened here. It never locks the WAL.
+/// file, so neither may be opened here once it has commits. It never locks the WAL.
 #[derive(Debug)]
 pub(crate) struct FileSystem;
 

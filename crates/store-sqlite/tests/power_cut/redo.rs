@@ -197,3 +197,9 @@ fn each_trouble_reveals_its_planted_bugs() {
         live(seed.unwrap_or_else(|| panic!("{trouble:?} does not reveal {bug:?}")), &[trouble]).unwrap();
     }
 }
+
+/// Two flushes fail while the database is created, it is opened again, and then the power fails.
+#[test]
+fn a_failed_creation_leaves_no_torn_database() {
+    live(6, &[Trouble::FailedFlush]).unwrap();
+}
