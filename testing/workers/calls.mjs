@@ -41,7 +41,8 @@ export const CALLS = {
   async "the failure task runs once after a worker's crash"(fleet) {
     const worker = await fleet.startCaller(['book'])
     const path = await fleet.send('book', '12A')
-    await fleet.until('the job starts', async () => (await fleet.request('GET', path)).state !== 'created')
+    // An active job is not enough: a lease whose response the worker never gets is revoked, and uses no attempt.
+    await fleet.until('the handler starts', () => fleet.stderr.includes('booking 12A'))
     await fleet.stop(worker, 'SIGKILL')
     const successor = await fleet.startCaller(['book', 'release'])
 

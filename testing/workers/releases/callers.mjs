@@ -15,7 +15,10 @@ const release = app.task('release', (seat, job) => {
   return { seat, ...job.failure }
 })
 
-const book = app.task('book', { heartbeatMs: 2000, retryLimit: 0, onFailure: release }, () => new Promise(() => {}))
+const book = app.task('book', { heartbeatMs: 2000, retryLimit: 0, onFailure: release }, (seat) => {
+  console.error(`booking ${seat}`)
+  return new Promise(() => {})
+})
 
 const tasks = { fibonacci, release, book }
 await app.work({ tasks: process.argv[2].split(',').map((queue) => tasks[queue]) })

@@ -27,4 +27,5 @@ def release(seat: str) -> dict[str, object]:
 
 @app.task(name="book.run", queue="book", heartbeat=2, retry_limit=0, on_failure=release)
 def book(seat: str) -> None:
+    print(f"booking {seat}", file=sys.stderr, flush=True)
     threading.Event().wait()
