@@ -163,7 +163,8 @@ impl Transaction<'_> {
                 if job.row.has_calls()
                     && job.row.suspension(&job.delivery).is_some_and(|own| own.kind != StepKind::Run) =>
             {
-                let path = self.path_to_holder(job)?.into_iter();
+                let path =
+                    self.inspect(&job, |transaction| transaction.path_to_holder(job.clone()))?.into_iter();
                 Some(Blocker::Call(path.take_while(|link| self.core.reach.contains(&link.queue)).collect()))
             }
             Some(job) if job.delivery.state == DeliveryState::Ready && job.row.behind => {

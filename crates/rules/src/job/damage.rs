@@ -70,6 +70,15 @@ impl Transaction<'_> {
         }
     }
 
+    /// Runs a read of a job. That leaves the job alone, unless it may be its worker's.
+    pub(crate) fn inspect<T>(&mut self, job: &Job, read: impl FnOnce(&mut Self) -> Step<T>) -> Step<T> {
+        let result = read(self);
+        if job.state() != JobState::Active || self.core.is_server_paused() {
+            self.damaged_journals.clear();
+        }
+        result
+    }
+
     /// As [`Self::note_damaged_journal`], and returns the rejection of the request.
     pub(super) fn reject_damaged(&mut self, job: &Job) -> Stop {
         self.note_damaged_journal(job);

@@ -231,13 +231,18 @@ impl Transaction<'_> {
         let Some(job) = self.load_id(self.core.job_queue(name)?, id)? else {
             return Ok(JobOutcome::Steps(None));
         };
+        let page = self.inspect(&job, |transaction| transaction.step_page(&job, from))?;
+        Ok(JobOutcome::Steps(Some(page)))
+    }
+
+    fn step_page(&mut self, job: &Job, from: u32) -> Step<StepPage> {
         let head = job.row.journal.as_deref().filter(|_| from == 0);
         let input_bytes = head.map_or(0, |journal| journal.input_bytes);
-        let input = self.journal_text(&job, &Place::own(&job).input(), input_bytes);
+        let input = self.journal_text(job, &Place::own(job).input(), input_bytes);
         let (mut page, mut bytes, mut next) = (Vec::new(), input_bytes as usize, None);
-        let listed = self.steps_from(&job, from)?;
+        let listed = self.steps_from(job, from)?;
         if listed.len() < (from..job.journal_length()).len() {
-            return Err(self.reject_damaged(&job));
+            return Err(self.reject_damaged(job));
         }
         for step in listed {
             bytes += (step.row.result_bytes + step.row.long_replay_bytes) as usize;
@@ -247,8 +252,8 @@ impl Transaction<'_> {
             }
             page.push(step);
         }
-        let steps = self.each(page, |transaction, step| transaction.with_result(&job, step))?;
+        let steps = self.each(page, |transaction, step| transaction.with_result(job, step))?;
         let linger = head.and_then(|journal| journal.linger);
-        Ok(JobOutcome::Steps(Some(StepPage { steps, next, input: input?, linger })))
+        Ok(StepPage { steps, next, input: input?, linger })
     }
 }

@@ -277,7 +277,8 @@ fn event_conflict(index: usize) -> ApiError {
 
 fn job_damaged(id: JobId) -> ApiError {
     let detail = format!(
-        "a stored step or signal of job {id} is damaged, so the job cannot continue; retry it with discard_steps to start over"
+        "a stored step or signal of job {id} is damaged, so the job cannot continue; once it has failed, a retry with discard_steps \
+         runs all its steps again, with new idempotency keys"
     );
     ApiError::new(ErrorCode::StorageCorrupt, detail)
 }

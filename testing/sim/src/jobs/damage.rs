@@ -1,7 +1,7 @@
 //! A simulation of jobs whose stored steps and signals are damaged, under every fault.
 //!
 //! No response has a journal with a part missing, and no step is stored a second time, until the job's steps are
-//! discarded. A job fails for damage if, and only if, its own journal has some.
+//! discarded. A job fails for damage only if its own journal has some, and always once its worker reads that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,9 +59,10 @@ impl Simulation for World {
         }
         self.stop_faults()?;
         self.run_until_idle()?;
+        self.call(fetch(100))?;
         let ids: Vec<_> = self.jobs().map(|job| job.row.id).collect();
         ids.into_iter().try_for_each(|id| self.call(JobCommand::Steps(QUEUE.into(), id, 0)))?;
-        let left = self.jobs().find(|job| job.state() <= JobState::Active && is_damaged(&self.stored, job));
+        let left = self.jobs().find(|job| job.state() == JobState::Active && is_damaged(&self.stored, job));
         demand!(left.is_none(), "a damaged job can still run: {left:?}");
         demand!(self.calls.is_empty(), "{:?} get no response", self.calls);
         invariants::check(&self.driver.open.environment, &self.driver.dump()?, &self.driver.settings)

@@ -9,7 +9,9 @@ use super::failure::failed;
 use super::{batch, id, state, steps, survivor};
 use crate::commands::{Common, attempts};
 use crate::exit::{Exit, Outcome};
-use crate::output::{Table, abbreviated, count_of, fields, print, print_bytes, print_json, settings, when};
+use crate::output::{
+    Table, abbreviated, count_of, fields, notice, print, print_bytes, print_json, settings, when,
+};
 
 #[derive(Debug, Args)]
 pub(crate) struct Show {
@@ -45,13 +47,22 @@ impl Show {
             let parents = jobs.parents(&queue, &job.id).await.or_else(none_if_denied).map_err(failed)?;
             let children = jobs.children(&queue, &job.id).await.or_else(none_if_denied).map_err(failed)?;
             let journal = match job.step_count {
-                Some(_) => jobs.steps(&queue, &job.id).await.map_err(failed)?,
+                Some(_) => jobs.steps(&queue, &job.id).await.or_else(none_if_damaged).map_err(failed)?,
                 None => Vec::new(),
             };
             print(&describe(&job, &parents, &children, &journal))?;
         }
         Ok(Exit::Done)
     }
+}
+
+/// The rest of the job is what an operator needs in order to repair it.
+fn none_if_damaged(error: Error) -> Result<Vec<JobStep>, Error> {
+    if error.code() != Some(&ErrorCode::StorageCorrupt) {
+        return Err(error);
+    }
+    notice(&error.to_string());
+    Ok(Vec::new())
 }
 
 /// A sender's key can get a job, but not list its relatives.

@@ -1,7 +1,7 @@
 //! Advice for each reason that the server reports, and for lost and failing work.
 
 use millpond_client::Why as Reason;
-use millpond_client::diagnosis::{Diagnosis, LossKind, MessageDiagnosis, MessageReason};
+use millpond_client::diagnosis::{AttemptOutcome, Diagnosis, LossKind, MessageDiagnosis, MessageReason};
 use millpond_client::jobs::JobQueue;
 
 use super::limits::{self, Names};
@@ -249,7 +249,12 @@ pub(super) fn on_message(reader: &Reader, found: &MessageDiagnosis, can_replay: 
     if let Some(last) = found.held_by.last() {
         return format!("follow the job that holds it up with `millpond why {} {}`", last.queue, last.id);
     }
+    let is_damaged = found.attempts.last().is_some_and(|last| last.outcome == AttemptOutcome::Damaged);
     match (&found.reason, found.job_id.is_some(), &found.queue) {
+        (MessageReason::Dead, true, _) if is_damaged => format!(
+            "a plain retry fails again. If a step is damaged, `millpond job retry {words} {id} --discard-steps` runs \
+             all steps again, with new idempotency keys. If the payload is, send it again. Also {FIND_DAMAGE}"
+        ),
         (MessageReason::Ready, ..) => format!("if it is not delivered soon, run `millpond why {words}`"),
         (MessageReason::Leased, true, _) => missing::on_job(&words, id, &found.sentence).unwrap_or_default(),
         (MessageReason::Dead, true, _) => {

@@ -335,3 +335,26 @@ fn a_caller_fails_if_damage_would_keep_it_waiting_for_a_deleted_queue() {
         eventually("the caller fails", || get(&mut client, &path)["state"] == "failed");
     });
 }
+
+#[test]
+fn looking_at_a_damaged_job_leaves_it_queued() {
+    on_both_stores(|launch, tables| {
+        let server = launch.start();
+        let mut client = server.client();
+        for queue in ["q", "children"] {
+            post(&mut client, &format!("jobQueues?queue_id={queue}"), &json!({}));
+        }
+        let lease = store_job(&mut client, 0, Part::StepRow);
+        post(&mut client, "jobQueues/q:release", &json!({ "jobs": [lease] }));
+        server.stop();
+        damage(tables, &[Part::StepRow]);
+
+        let server = launch.start();
+        let mut client = server.client();
+        let path = format!("jobQueues/q/jobs/{}", lease["id"].as_str().unwrap());
+        let steps = client.call("GET", &format!("/v1/{path}/steps"), &[], None);
+        assert_eq!(steps.unwrap_err().code(), "storage_corrupt");
+        post(&mut client, "jobs:supervise", &json!({}));
+        assert_eq!(get(&mut client, &path)["state"], "created");
+    });
+}

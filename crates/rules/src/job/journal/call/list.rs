@@ -66,20 +66,22 @@ impl Transaction<'_> {
         let Some(job) = self.load_id(self.core.job_queue(name)?, query.id)? else {
             return Ok(JobOutcome::Children(None));
         };
-        let step = self.step_of(&job, query.number)?;
-        self.check_no_damage(&job)?;
+        self.inspect(&job, |transaction| transaction.child_page(&job, query)).map(JobOutcome::Children)
+    }
+
+    fn child_page(&mut self, job: &Job, query: &ChildQuery) -> Step<Option<ChildPage>> {
+        let step = self.step_of(job, query.number)?;
+        self.check_no_damage(job)?;
         let id = step.and_then(|step| Some(step.row.call.as_ref()?.id));
-        let Some(call) = id.map_or(Ok(None), |id| self.stored_call(id))? else {
-            return Ok(JobOutcome::Children(None));
-        };
+        let Some(call) = id.map_or(Ok(None), |id| self.stored_call(id))? else { return Ok(None) };
         let examined = if query.states.is_empty() { query.limit } else { OUTCOMES_EXAMINED_MAX };
         let Found { outcomes: children, next, has_damage } =
             self.find_outcomes(&call, query.from, &query.states, query.limit, examined)?;
         if has_damage {
-            return Err(self.reject_damaged(&job));
+            return Err(self.reject_damaged(job));
         }
         self.charge.returned += children.iter().map(|(_, child)| child.output_bytes()).sum::<u64>();
-        Ok(JobOutcome::Children(Some(ChildPage { children, next })))
+        Ok(Some(ChildPage { children, next }))
     }
 
     /// Returns a page of the outcomes in some states, or in any.
