@@ -82,12 +82,16 @@ def test_the_job_is_retried_after_a_refused_repeat_although_retry_on_lists_only_
     assert (world.result(), provider.charged) == ("a", "a")
 
 
-def test_an_endless_loop_around_gather_is_cancelled_after_a_refused_repeat_and_cleans_up(local, drain):
+@pytest.mark.parametrize("is_in_branch", [False, True])
+def test_an_endless_loop_around_gather_is_cancelled_after_a_refused_repeat_and_cleans_up(local, drain, is_in_branch):
     provider = Provider(1)
     closed = []
 
     @local.task(**AT_ONCE)
     async def pay():
+        await (asyncio.gather(loop()) if is_in_branch else loop())
+
+    async def loop():
         try:
             for _ in range(100):
                 step = current_job().astep("charge", provider.charge, "a")
@@ -154,6 +158,34 @@ def test_items_that_each_begin_with_a_call_get_their_own_keys(local, drain):
     handle = pay.enqueue()
     drain()
     assert (handle.get().state, len(keys)) == ("completed", 2)
+
+
+def test_a_call_in_another_branch_gives_a_repeat_no_new_key(local, drain):
+    provider = Provider(1)
+
+    @local.task
+    def notify():
+        pass
+
+    async def charge(has_failed):
+        with suppress(ConnectionError):
+            return await current_job().astep("charge", provider.charge, "a")
+        has_failed.set()
+        await asyncio.sleep(0.05)
+        return await current_job().astep("charge", provider.charge, "a")
+
+    async def other(has_failed):
+        await has_failed.wait()
+        await current_job().acall("notify", notify.prepare())
+
+    @local.task(**AT_ONCE)
+    async def pay():
+        has_failed = asyncio.Event()
+        await asyncio.gather(charge(has_failed), other(has_failed))
+
+    pay.enqueue()
+    drain()
+    assert provider.charged == "a"
 
 
 def test_a_loop_that_catches_everything_lets_other_coroutines_run():

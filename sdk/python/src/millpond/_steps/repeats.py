@@ -9,7 +9,8 @@ from datetime import date
 from decimal import Decimal
 from enum import Enum
 from pathlib import PurePath
-from typing import Any
+from threading import get_ident
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from .._step_call import StepContext
@@ -35,6 +36,13 @@ class _WatchedStep(StepContext):
         return super().__getattribute__(name)
 
 
+class _KeyedFailure(NamedTuple):
+    call: Call
+    position: int
+    branch: object
+    """The asyncio task or the thread that has received it."""
+
+
 class Repeats:
     def __init__(self, job_id: str, scope: str, journal: Journal, writer: Writer) -> None:
         self._job_id = job_id
@@ -43,7 +51,7 @@ class Repeats:
         self._writer = writer
         self._failed: dict[str, tuple[Call, int]] = {}
         """By name, the failed call that no call has followed, with the run's position at its failure."""
-        self._keyed: dict[tuple[str, str | None], tuple[Call, int]] = {}
+        self._keyed: dict[tuple[str, str | None], _KeyedFailure] = {}
         """The same by name and arguments, for the failures that have read their key. Other items must not hide them."""
         self._raised: dict[str, BaseException] = {}
         self._kept: dict[Call, int] = {}
@@ -83,16 +91,16 @@ class Repeats:
                     self._read.add(call.key)
             if not digest or has_waited != is_same:
                 self._doubtful.add(call)
-        if (failure := self._keyed.pop((name, digest), None)) and not has_retries and not call.entry:
-            failed, position = failure
-            if self._last_wait_position <= position:
-                self._immediate[call] = failed
+        keyed = self._keyed.pop((name, digest), None)
+        if keyed and not has_retries and not call.entry and self._last_wait_position <= keyed.position:
+            self._immediate[call] = keyed.call
         return self._raised.get(name)
 
-    def note_start(self, kind: str) -> None:
-        """Programs for 0.5 rely on a new key for a step that follows a `job.call`."""
+    def note_start(self, kind: str, task: object) -> None:
+        """Programs for 0.5 rely on a new key for a step whose branch has made a `job.call` since its failure."""
         if kind == "call":
-            self._keyed.clear()
+            branch = task or get_ident()
+            self._keyed = {key: failure for key, failure in self._keyed.items() if failure.branch != branch}
 
     def has_read_key(self, call: Call) -> bool:
         return call.key in self._read
@@ -105,7 +113,8 @@ class Repeats:
         self._failed[call.key.name] = call, self._journal.position
         self._raised[call.key.name] = error
         if call.key in self._read and not call.entry.get("final"):
-            self._keyed[call.key.name, call.replay.get("arguments")] = call, self._journal.position
+            failure = _KeyedFailure(call, self._journal.position, call.task or get_ident())
+            self._keyed[call.key.name, call.replay.get("arguments")] = failure
 
     def note_receipt(self, wait: Call) -> None:
         self._last_wait_position = max(self._last_wait_position, wait.position)

@@ -47,7 +47,7 @@ class Steps:
         self.repeats = Repeats(context.id, store.scope, self.journal, self.writer)
         self.has_cancelled_task = False
         self._refused_calls = 0
-        self._awaited_at_refusal: object = None
+        self._awaited_at_refusal: dict[object, object] = {}
         self._lanes: dict[object, Lane] = {}
         self._has_run_steps = False
         self._has_raised = False
@@ -79,8 +79,8 @@ class Steps:
             with self.gate.lock:
                 if self.gate.is_open:
                     self.failures.note_start()
-                    self.repeats.note_start(kind)
                     task = current_task() if isinstance(lane, LoopLane) else None
+                    self.repeats.note_start(kind, task)
                     return [self.journal.open(kind, name, lane.after, task) for name in names]
                 self.suspension.note_late_branch()
             if self._is_settled:
@@ -181,7 +181,7 @@ class Steps:
         self.repeats.free()
         self.suspension.free()
         self._lanes.clear()
-        self._awaited_at_refusal = None
+        self._awaited_at_refusal = {}
         return [self.gate.verdict, *self.gate.snoozes, *self.failures.free()]
 
     def _refuse(self, name: str, cause: BaseException | None, remedy: str) -> NoReturn:
@@ -196,12 +196,14 @@ class Steps:
         if self._refused_calls <= _REFUSED_CALLS_MAX:
             return
         if isinstance(lane, LoopLane) and (main := lane.branches.main):
+            blocked = [task for task, activity in lane.activities().items() if activity is Activity.BLOCKED]
+            awaited = {task: getattr(task, "_fut_waiter", None) for task in blocked}
             # The branches of one wide `gather` are no loop, and must be left to clean up.
-            awaited = getattr(main, "_fut_waiter", None)
-            is_next_round = self._awaited_at_refusal not in (None, awaited)
+            earlier = self._awaited_at_refusal
+            is_next_round = any(earlier.get(task, future) is not future for task, future in awaited.items())
             self._awaited_at_refusal = awaited
             # A task that awaits anything but its branches may be cleaning up too.
-            is_blocked = not self._in_flight() and lane.activities().get(main) is Activity.BLOCKED
+            is_blocked = main in awaited and not self._in_flight()
             if is_next_round and is_blocked and not self.context._has_ended and not main.cancelling():
                 self.has_cancelled_task = main.cancel()
         # Only its timeout ends a loop that catches `BaseException`, and other jobs must go on meanwhile.
