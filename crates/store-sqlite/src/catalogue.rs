@@ -15,7 +15,7 @@ use crate::checkpoint::Log;
 use crate::connection::{Database, Missing, get, set};
 use crate::error::{before_commit, is_full};
 use crate::migrate::{LAYOUT, Schema};
-use crate::recovery::{WalFiles, make_names_durable, make_wal_durable};
+use crate::recovery::{WalFiles, make_names_durable, make_rollback_durable, make_wal_durable};
 use crate::row::known;
 
 /// The catalogue's page cache size.
@@ -48,6 +48,7 @@ impl Catalogue {
         missing: Missing,
         wal_files: &dyn WalFiles,
     ) -> Result<Self, StoreError> {
+        make_rollback_durable(database, missing, wal_files)?;
         make_wal_durable(database, missing, wal_files)?;
         let connection = database.open(missing, CACHE_KIB, Schema::Catalogue)?;
         let context = "opening the catalogue";

@@ -358,9 +358,7 @@ impl FactoryState {
         if self.recovered().contains(&entry.file) {
             return Ok(());
         }
-        if entry.missing == Missing::Create {
-            make_rollback_durable(database, &*self.files)?;
-        }
+        make_rollback_durable(database, entry.missing, &*self.files)?;
         make_wal_durable(database, entry.missing, &*self.files)?;
         self.recovered().insert(entry.file.clone());
         Ok(())

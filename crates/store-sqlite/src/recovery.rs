@@ -40,10 +40,14 @@ pub(crate) fn make_names_durable(database: &Database, files: &dyn WalFiles) -> R
 
 /// Flushes a new database whose creation was rolled back. SQLite deletes the rollback journal of an empty file, and a power
 /// failure could then bring back a torn first page. Such a database has no commits, and so no locks to lose.
-pub(crate) fn make_rollback_durable(database: &Database, files: &dyn WalFiles) -> Result<(), StoreError> {
+pub(crate) fn make_rollback_durable(
+    database: &Database,
+    missing: Missing,
+    files: &dyn WalFiles,
+) -> Result<(), StoreError> {
     let mut journal = database.path.clone().into_os_string();
     journal.push("-journal");
-    if !files.may_exist(Path::new(&journal)) {
+    if missing != Missing::Create || !files.may_exist(Path::new(&journal)) {
         return Ok(());
     }
     match files.rewrite(&database.path) {
