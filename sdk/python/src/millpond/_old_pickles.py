@@ -8,6 +8,7 @@ from ._attached.server import AttachedServer, State
 from ._client import Client
 from ._http import blocking, connection, transport
 from ._http.database_id import KnownDatabases
+from ._http.newer_fields import NewerFields
 from ._records import Attempt, Job, JobQueueInfo, JobStep, MemberCounts
 from ._steps import store
 from ._tasks import inline, registry
@@ -25,7 +26,7 @@ _MOVED = {
 
 
 def _restore_connection(self: connection.Connection, state: dict[str, Any]) -> None:
-    vars(self).update({"databases": KnownDatabases()} | state)
+    vars(self).update({"databases": KnownDatabases(), "newer_fields": NewerFields(connection.PROBE_INTERVAL)} | state)
 
 
 def _restore_server(self: AttachedServer, state: dict[str, Any]) -> None:

@@ -14,6 +14,7 @@ from .._records import Wire
 from .._version import __version__
 from .._wire.json import encode
 from .database_id import KnownDatabases
+from .newer_fields import NewerFields
 from .response import decode
 from .transport import Exchange, Transport
 
@@ -89,6 +90,7 @@ class Connection:
         self.sql_queues: dict[str, Wire] = {}
         """The job queues that SQL sends have read."""
         self.databases = KnownDatabases()
+        self.newer_fields = NewerFields(PROBE_INTERVAL)
         self.untraced_until = 0.0
         self.awaited_results: set[object] = set()
         self._prefix = f"/v1/{environment}" if environment else "/v1"

@@ -40,6 +40,8 @@ class Blame(NamedTuple):
     """Set if the task has passed no error on, although steps have failed that its retry will not run again."""
     is_refused_repeat: bool = False
     """Whether the attempt has ended in place of a step's repeat, which the job's retry makes up for."""
+    skips_breaker: bool = False
+    """Whether the task has passed on only the errors of steps with `circuit_breaker=False`."""
 
 
 class Failures:
@@ -57,6 +59,7 @@ class Failures:
         self._followed: set[Call | None] = set()
         self._unseen: set[Call] = set()
         self._retried: set[Call] = set()
+        self._without_breaker: set[Call] = set()
         self._expected: list[Call] = []
         self._interrupted: Call | None = None
 
@@ -86,8 +89,10 @@ class Failures:
         if self._held:
             self._held = {call: gather for call, gather in self._held.items() if not gather.done()}
 
-    def note_step(self, call: Call) -> None:
+    def note_step(self, call: Call, *, has_breaker: bool) -> None:
         self._followed.add(call.after)
+        if not has_breaker:
+            self._without_breaker.add(call)
 
     def note_retry(self, call: Call) -> None:
         self._retried.add(call)
@@ -154,7 +159,8 @@ class Failures:
         named = [call.entry for call in calls if call.entry and (call in repeated or call.entry.get("final"))]
         if not calls:
             return Blame({}, caught=self._caught())
-        return Blame(self._store.supersede(named), calls[0].key.name, is_final, runs_again)
+        skips_breaker = self._without_breaker.issuperset(calls)
+        return Blame(self._store.supersede(named), calls[0].key.name, is_final, runs_again, skips_breaker=skips_breaker)
 
     def free(self) -> list[BaseException | None]:
         errors = [call.error for call in self._calls]

@@ -56,21 +56,32 @@ class StepMethods(ABC):
         return cast(R, await arun(run_step(*self._awaited(), StepOptions(), name, function, args, kwargs)))
 
     def using(
-        self, *, retries: int | None = None, retry_delay: Duration | None = None, result_type: object = None
+        self,
+        *,
+        retries: int | None = None,
+        retry_delay: Duration | None = None,
+        result_type: object = None,
+        circuit_breaker: bool = True,
+        discard_failed_chunks: bool = False,
     ) -> StepsWithOptions:
         """Returns `step` and `astep` with options.
 
         `retries`, from 0, are spent before the task sees the step's error, which is then final. Between them the job is
         suspended for `retry_delay`, by default its own delay and backoff. Pydantic converts the result to `result_type`,
         which in a typed task defaults to the function's return annotation.
+
+        With `circuit_breaker=False`, the queue's breaker neither counts nor refunds the step's failures, so the task
+        reaches its fallback. `discard_failed_chunks` removes the chunks of a try that raises or that asyncio cancels.
         """
 
         def check() -> StepOptions:
             if (retries is not None or retry_delay is not None) and (type(retries) is not int or retries < 0):
                 raise invalid_field("retries", retries, "an integer of at least 0")
-            return StepOptions(
-                retries, None if retry_delay is None else seconds("retry_delay", retry_delay), result_type
-            )
+            for name, value in (("circuit_breaker", circuit_breaker), ("discard_failed_chunks", discard_failed_chunks)):
+                if not isinstance(value, bool):
+                    raise invalid_field(name, value, "True or False")
+            delay = None if retry_delay is None else seconds("retry_delay", retry_delay)
+            return StepOptions(retries, delay, result_type, circuit_breaker, discard_failed_chunks)
 
         return StepsWithOptions(self, self._use_steps().gate.checked("using():", check))
 

@@ -9,7 +9,7 @@ from .._clock import now
 from .._errors import RetryAfterError, SnoozeError, chosen_outcome
 from .._integrations import tracing
 from .._operation import Operation, Shielded, Sleep
-from .._options import duration
+from .._options import duration, given
 from .._records import Wire
 from .._step_call import StepCall
 from .._wire.stored_error import stored_error
@@ -28,6 +28,8 @@ class StepOptions(NamedTuple):
     retries: int | None = None
     retry_delay: float | None = None
     result_type: object = None
+    circuit_breaker: bool = True
+    discard_failed_chunks: bool = False
 
 
 def run_step(
@@ -66,7 +68,7 @@ class _Step:
         self._started = now()
         self._duration = 0.0
         self._earlier_error = steps.repeats.note_call(call, function, has_retries=options.retries is not None)
-        steps.failures.note_step(call)
+        steps.failures.note_step(call, has_breaker=options.circuit_breaker)
 
     def run(self) -> Operation[Any]:
         call = self._call
@@ -154,8 +156,11 @@ class _Step:
                 repeats = self._steps.repeats
                 step = repeats.step_context(self._call)
                 result = yield StepCall(step, repeats.identity(self._call), self._try_number, self._function)
-        except Exception as error:
-            self._error = error
+        except BaseException as error:
+            if isinstance(error, Exception):
+                self._error = error
+            if self._options.discard_failed_chunks and not self._context._is_abandoned:
+                self._context._emitter.discard(self._call.key, self._try_number)
             raise
         finally:
             self._duration = now() - self._started
@@ -175,7 +180,8 @@ class _Step:
         if isinstance(outcome, SnoozeError):
             self._gate.snoozes.append(error)
             self._gate.suspend(f"step {self._name!r} has snoozed the job", {"delay": duration(outcome.delay)})
-        fields = self._failure(error)
+        is_outage = self._context._rules.is_outage(error) if self._options.circuit_breaker else False
+        fields = self._failure(error) | given(outage=is_outage)
         feature = f"step {self._name!r} raised {fields['error']['name']}, and its option `retries`"
         if not retries or not self._context._rules.retries(error):
             yield Shielded(self._store_in_order(fields | {"final": True}, feature))

@@ -1,5 +1,6 @@
 """Where a job's steps are kept: on the server, or in memory for an inline job, which has no lease to store them with."""
 
+import functools
 import threading
 from collections.abc import Callable
 from copy import deepcopy
@@ -71,10 +72,9 @@ class ServerSteps:
     def write(self, items: list[Wire]) -> Operation[list[Wire]]:
         """Returns the `outcome` of each item, with its `step`. A refusal raises `TerminalError`."""
         body = {"steps": [self._coder.encode_fields(item, "result", "replay") | self._fence for item in items]}
+        post = functools.partial(self._server.request, "POST", f"{self._queue_path}:step", retry=False)
         try:
-            reply = yield from self._persist(
-                lambda: self._server.request("POST", f"{self._queue_path}:step", body, retry=False)
-            )
+            reply = yield from self._persist(lambda: self._server.newer_fields.send(body, post))
         except MillpondError as error:
             if error.code in _GONE:
                 raise StaleLease from None

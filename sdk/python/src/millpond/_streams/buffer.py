@@ -44,7 +44,7 @@ class ChunkBuffer:
 
 
 class _Gaps:
-    """One gap for each origin, because it is discarded with that origin's chunks."""
+    """One gap for each origin, because it is discarded with that origin's chunks. A discard replaces it."""
 
     def __init__(self) -> None:
         self.by_origin: dict[str, Wire] = {}
@@ -52,7 +52,10 @@ class _Gaps:
     def add(self, chunk: Wire) -> None:
         origin = {name: chunk[name] for name in ("after", "step") if name in chunk}
         gap = self.by_origin.setdefault(repr(origin), origin | {"dropped": 0})
-        gap["dropped"] += chunk.get("dropped", 1)
+        if "discard" in chunk:
+            self.by_origin[repr(origin)] = chunk
+        elif "discard" not in gap:
+            gap["dropped"] += chunk.get("dropped", 1)
 
 
 def gaps_for(chunks: list[Wire]) -> list[Wire]:

@@ -34,13 +34,20 @@ class Emitter:
         self._is_completing = False
         self._has_warned = False
         self._running_steps: dict[StepKey, Wire] = {}
+        self._discarded: list[Wire] = []
 
     def running(self, key: StepKey, try_number: int) -> ExitStack:
         """Surrounds the function of a step."""
-        self._running_steps[key] = {"name": key.name, "occurrence": key.occurrence, "try": try_number}
+        self._running_steps[key] = _origin(key, try_number)
         stack = ExitStack()
         stack.callback(self._running_steps.pop, key)
         return stack
+
+    def discard(self, key: StepKey, try_number: int) -> None:
+        """Removes the chunks of a step's try, including those that its threads go on to emit."""
+        step = _origin(key, try_number)
+        self._discarded.append(step)
+        self._send({"step": step, "discard": True})
 
     def note_completion(self) -> None:
         """Makes later chunks warn. They are still sent, because the transaction may roll back."""
@@ -52,6 +59,8 @@ class Emitter:
             raise invalid_field("chunk", value, f"JSON of at most {_CHUNK_BYTES_MAX} bytes")
         chunk: Wire = {}
         if step := self._calling_step():
+            if step in self._discarded:
+                return
             chunk["step"] = step
         elif journal:
             self._warn_if_parallel(journal)
@@ -64,7 +73,10 @@ class Emitter:
                 f"job {self._job_id} called emit() after complete(), and a finished job takes no chunks; "
                 "emit before complete()"
             )
-        self._report("chunk", self._coder.encode_or_drop("a chunk", data, _CHUNK_BYTES_MAX) | chunk)
+        self._send(self._coder.encode_or_drop("a chunk", data, _CHUNK_BYTES_MAX) | chunk)
+
+    def _send(self, item: Wire) -> None:
+        self._report("chunk", item)
         with _counting:
             self._emitted_count += 1
 
@@ -97,6 +109,10 @@ class Emitter:
             if is_cancelled():
                 raise MillpondError("lease_lost", "the attempt ended before its chunks were stored", value=self._job_id)
         self._stored_count = count
+
+
+def _origin(key: StepKey, try_number: int) -> Wire:
+    return {"name": key.name, "occurrence": key.occurrence, "try": try_number}
 
 
 @dataclass(slots=True)

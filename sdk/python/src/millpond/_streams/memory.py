@@ -39,7 +39,10 @@ class MemoryStream:
         if (step := value.get("step")) and self._tries.setdefault(_key(step), step["try"]) < step["try"]:
             self._tries[_key(step)] = step["try"]
             self._discard(float("inf"))
-        self.chunks.append(value | {"run": self._run})
+        if "discard" in value:
+            self.chunks = [chunk for chunk in self.chunks if chunk.get("step") != step]
+        else:
+            self.chunks.append(value | {"run": self._run})
 
     def _note_superseded(self, steps: Iterable[Wire]) -> None:
         # A wait is repeated in a new entry.

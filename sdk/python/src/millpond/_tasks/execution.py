@@ -48,9 +48,15 @@ _Outcome: TypeAlias = tuple[object, BaseException | None]
 class Settlement(NamedTuple):
     verb: Literal["complete", "fail", "terminal", "release"]
     fields: Wire
-    """The job's `output`, `delay`, `wait_for` and `failed_steps`."""
+    """The job's `output`, `delay`, `wait_for`, `failed_steps` and `outage`."""
     holds: dict[Hold, float] | None = None
     """The seconds for which the worker first holds each scope."""
+
+    def with_outage(self, is_outage: bool | None) -> "Settlement":
+        """Adds whether a failure counts for the circuit breaker, which ignores terminal ones."""
+        if is_outage is None or self.verb != "fail":
+            return self
+        return self._replace(fields=self.fields | {"outage": is_outage})
 
 
 RELEASE = Settlement("release", {})
@@ -320,6 +326,8 @@ class Execution:
             self._duration = now() - started
             running.reset(token)
             self._add_holds(snoozes)
+            is_outage = False if self._blame.skips_breaker else self.rules.is_outage(self.error)
+            self.settlement = self.settlement.with_outage(is_outage)
             if self.context._completion:
                 self.context._completion.free()
 

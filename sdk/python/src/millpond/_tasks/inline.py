@@ -76,7 +76,7 @@ def settle_unfenced(execution: Execution, verb: str) -> Operation[None]:
     """There are no heartbeats here, so a lease would end while a task sits in a debugger."""
     job, fields = execution.context, execution.settlement.fields
     if verb == "terminal":
-        fields = {name: value for name, value in fields.items() if name != "delay"}
+        fields = {name: value for name, value in fields.items() if name not in ("delay", "outage")}
     if fields.keys() & {"wait_for", "failed_step", "failed_steps"}:
         fields = fields | {"lease_generation": job._job["lease_generation"]}
     path, body = settle_request(job.queue, verb, [{"id": job.id} | fields])

@@ -134,6 +134,7 @@ class Registry:
             added[option] = wanted
         remedy = f"pass queue= and limit=, or put app.declare_queue({queue!r}, limit=...) above the task"
         task._rules.cost.require_limit(declared | added, remedy)
+        task._rules.require_breaker(declared | added, remedy.replace("limit=", "circuit_breaker="))
         if added:
             self.shared_settings[queue] = shared | added
             self.client.queue_options[queue] = declared | added
@@ -142,7 +143,9 @@ class Registry:
         other = self.queue_tasks.get(task.name)
         if task.name in self.queues and not (other and _is_same_definition(other.function, task.function)):
             raise invalid_field("name", task.name, "the name of a queue without another task or a handler")
-        task._rules.cost.require_limit(self.client.queue_options.get(task.name, {}) | task._declared, "pass limit= too")
+        options = self.client.queue_options.get(task.name, {}) | task._declared
+        task._rules.cost.require_limit(options, "pass limit= too")
+        task._rules.require_breaker(options, "pass circuit_breaker= too")
         self.queue_tasks[task.name] = task
         self.senders[f"queue task {task.name}"] = task
         self.client.queue_task_options[task.name] = task._declared

@@ -26,6 +26,11 @@ class TaskOptions(SendOptions, total=False):
     """
     no_retry_on: ExceptionTypes
     """Never retries these exceptions, even if they match `retry_on`."""
+    outage_on: ExceptionTypes
+    """The only exceptions that count for the queue's circuit breaker. Default: any that several jobs raise in a row.
+
+    They use no retry, even while the breaker is closed, for up to its `max_open`. They match as for `retry_on`.
+    """
     errors: ExceptionTypes
     """Classes for the stored errors of steps, if they are imported late or have moved. Loaded ones need no entry."""
     signals: Mapping[str, object]
@@ -66,6 +71,7 @@ class TaskRules:
         typed: bool = False,
         retry_on: ExceptionTypes = BaseException,
         no_retry_on: ExceptionTypes = (),
+        outage_on: ExceptionTypes | None = None,
         errors: ExceptionTypes = (),
         signals: Mapping[str, object] | None = None,
         log_failures: bool = True,
@@ -92,8 +98,14 @@ class TaskRules:
         self.errors = _exception_types("errors", errors)
         self._retry_on = _exception_types("retry_on", retry_on)
         self._no_retry_on = _exception_types("no_retry_on", no_retry_on)
+        self._outage_on = None if outage_on is None else _exception_types("outage_on", outage_on)
         self.module = getattr(function, "__module__", None)
         self.retries_timeout = self.retries(TaskTimeout())
+        self.timeout_is_outage = self.is_outage(TaskTimeout())
+
+    def require_breaker(self, queue_options: Mapping[str, object], remedy: str) -> None:
+        if self._outage_on is not None and queue_options.get("circuit_breaker") in (None, False):
+            raise invalid_field("outage_on", self._outage_on, f"none without a circuit breaker: {remedy}")
 
     def check_call(self, task: str, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
         # Binding is slow, and most calls of a task have one shape.
@@ -114,6 +126,10 @@ class TaskRules:
         if isinstance(chosen_outcome(error), TerminalError):
             return True
         return not isinstance(error, RetryAfterError | CodecError) and _matches(error, self._no_retry_on)
+
+    def is_outage(self, error: BaseException | None) -> bool | None:
+        """Returns None if the task leaves that to the server. A failure without an exception is no outage."""
+        return None if self._outage_on is None else error is not None and _matches(error, self._outage_on)
 
     def output(self, result: object, coder: Coder) -> object:
         """A result that cannot be stored fails the job for good, because a retry would only repeat the task's effects."""

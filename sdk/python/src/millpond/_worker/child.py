@@ -82,7 +82,7 @@ class _Attempt(Execution):
             return messages
         timeout = self.context._timeout
         self.deadline = now() + timeout
-        return [("starting", self.number, self.rules.retries_timeout, timeout)]
+        return [("starting", self.number, timeout, self.rules.retries_timeout, self.rules.timeout_is_outage)]
 
     @property
     def has_failed(self) -> bool:

@@ -76,7 +76,7 @@ class Lease:
         """The fields of the completion in its task's own transaction, which may yet commit or roll back."""
         self.is_committed = False
         self.is_refunded = False
-        """Whether its failure has used no retry, because a circuit breaker is open."""
+        """Whether its failure has used no retry, because of a circuit breaker."""
         self.locked_count = 0
         """How often that transaction's lock has kept its settlement from being stored."""
 
@@ -197,7 +197,7 @@ class Leases:
             was_stored = lease.job["id"] in stored
             if lease.job["id"] in refunded_ids:
                 lease.is_refunded = True
-                logger.info("%s runs again without using a retry: its circuit breaker is open", describe(lease.job))
+                logger.info("%s runs again without using a retry, because of an outage", describe(lease.job))
             if was_stored and lease.completion is not None:
                 logger.warning(
                     "%s did not commit the transaction of its complete(), so those writes are not stored",
@@ -347,6 +347,7 @@ class Leases:
             if invalid and lease.size:
                 message = f"the task ran, but its outcome cannot be stored: {error}"
                 substitute = failure("OutputRefused", message, terminal=verb in ("complete", "terminal"))
+                substitute = substitute.with_outage(lease.entry.get("outage"))
                 lease.verb, lease.entry, lease.size = substitute.verb, lease.fence | substitute.fields, 0
                 self.on_substitute(lease)
                 await self._store(substitute.verb, [lease])

@@ -12,6 +12,7 @@ from .._errors import MillpondError
 from .._http.connection import PROBE_INTERVAL, RETRY_INTERVAL, TRY_TIMEOUT, Connection, is_outage, is_worker_outage
 from .._http.retry import Retries
 from .._operation import Operation, arun
+from .._records import Wire
 from .._wire.json import encode
 from .settings import logger
 from .streak import Streak
@@ -53,15 +54,17 @@ class Link:
         self._tasks.add(task)
         task.add_done_callback(self._on_done)
 
-    async def post(self, path: str, body: object, timeout: float = TRY_TIMEOUT, *, wait: float = 0) -> Any:
+    async def post(self, path: str, body: Wire, timeout: float = TRY_TIMEOUT, *, wait: float = 0) -> Any:
         """Makes one try."""
-        content = encode(body)
+
+        def request(known: Wire) -> Operation[Any]:
+            content = encode(known)
+            deadline = now() + timeout + len(content) // _BYTES_PER_SECOND_MIN
+            return self._server.request("POST", path, content, deadline=deadline, wait=wait, retry=False)
+
         self.posted_at = now()
-        deadline = now() + timeout + len(content) // _BYTES_PER_SECOND_MIN
         try:
-            response = await arun(
-                self._server.request("POST", path, content, deadline=deadline, wait=wait, retry=False)
-            )
+            response = await arun(self._server.newer_fields.send(body, request))
         except MillpondError as error:
             if is_worker_outage(error):
                 self.note_outage(error)

@@ -19,7 +19,7 @@ from typing import cast
 from .._clock import now
 from .._context import describe
 from .._records import Wire
-from .._tasks.execution import RELEASE, Settlement, failure
+from .._tasks.execution import RELEASE, Settlement
 from .announcer import Announcer
 from .channel import Lines, decode, frame
 from .child import CLEAN_UP_WAIT, interrupt_signal
@@ -273,10 +273,9 @@ class Process(asyncio.Protocol):
                     (slot := self.slots[number]).end(Settlement(*settlement))
                     if not slot.was_raised:
                         self._settle(number, self.slots.pop(number), has_listeners, len(line))
-                case ["starting", number, retries_timeout, timeout]:
-                    slot = self.slots[number]
-                    slot.started_at, slot.retries_timeout, self._is_blocked = now(), retries_timeout, False
-                    slot.timeout = timeout
+                case ["starting", number, timeout, retries_timeout, timeout_is_outage]:
+                    self.slots[number].start(timeout, retries_timeout, timeout_is_outage)
+                    self._is_blocked = False
                     self.has_run_task = True
                 case ["announced", number]:
                     self._end_listening(number)
@@ -335,7 +334,7 @@ class Process(asyncio.Protocol):
             option = "timeout" if slot.timeout < lease.timeout else "expire_in"
             message = f"the task did not finish within its {option} of {slot.timeout:g} s"
             logger.warning("%s: %s", describe(lease.job), message)
-            self._cancel(number, failure("TaskTimeout", message, terminal=not slot.retries_timeout), message)
+            self._cancel(number, slot.timeout_failure(message), message)
         elif read_until >= slot.give_up_at and not slot.verdict:
             self.interrupt("its lease ran out after a crash of its first process", CLEAN_UP_WAIT)
         elif read_until >= slot.raise_at and not slot.was_raised:
@@ -419,7 +418,7 @@ class Process(asyncio.Protocol):
         for number, slot in self.slots.items():
             if has_crashed and slot.has_started and not slot.verdict and slot.lease.is_open:
                 if len(running) == 1:
-                    slot.verdict = failure("ProcessDied", f"the process that ran the task {how}")
+                    slot.note_crash(f"the process that ran the task {how}")
                 elif slot.lease.can_run_again:
                     slot.lease.on_lost = None
                     # Its `step_count` is from the fetch, and misses the steps that it has stored since.

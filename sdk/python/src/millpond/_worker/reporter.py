@@ -36,7 +36,8 @@ class Reporter:
         self._lines: deque[str] = deque()
         self._characters = 0
         self._chunks = ChunkBuffer()
-        self._takes_chunks = True
+        self._has_streams = True
+        self._is_stream_full = False
         self._unsent_gaps: list[Wire] = []
         self._number = 0
         self._refused = False
@@ -54,8 +55,11 @@ class Reporter:
     def _has_unsent(self) -> bool:
         return bool(self._fields or self._lines or self._chunks)
 
+    def _takes(self, chunk: Wire) -> bool:
+        return self._has_streams and (not self._is_stream_full or "discard" in chunk)
+
     def add(self, kind: str, value: Any) -> None:
-        is_accepted = self._takes_chunks if kind == "chunk" else not self._refused
+        is_accepted = self._takes(value) if kind == "chunk" else not self._refused
         if not is_accepted:
             return
         if not self._has_unsent:
@@ -97,7 +101,7 @@ class Reporter:
             for report in reports:
                 await self._store(report)
             # If the buffered chunks have filled the stream, the rest would have been dropped anyway.
-            if has_overflowed and self._takes_chunks:
+            if has_overflowed and self._has_streams and not self._is_stream_full:
                 self._warn_of_gap("its buffer is full")
             stored.set()
             if "chunks" in reports[0]:
@@ -121,13 +125,13 @@ class Reporter:
             await self._store({})
         self._number += 1
         room = PAGE_CHUNKS_MAX - len(page)
-        chunks = self._unsent_gaps[:room] + page
+        chunks = list(filter(self._takes, self._unsent_gaps[:room] + page))
         del self._unsent_gaps[:room]
-        if chunks and self._takes_chunks:
+        if chunks:
             if not (refusal := await self._persist(report | {"chunks": chunks})):
                 return
             if refusal.code == "unknown_field":
-                self._takes_chunks = False
+                self._has_streams = False
                 warn_once("emit() needs a newer Millpond server, so chunks are dropped; upgrade it")
             else:
                 self._warn_of_gap(f"{refusal.code}, status {refusal.status}")
@@ -166,8 +170,8 @@ class Reporter:
         self._refused = False
         self._lone_failures = 0
         self._slow_failures = 0
-        if reply.get("stream_full") and self._takes_chunks:
-            self._takes_chunks = False
+        if reply.get("stream_full") and not self._is_stream_full:
+            self._is_stream_full = True
             logger.warning("the stream of job %s is full, so its further chunks are dropped", self._fence["id"])
         return None
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from .._clock import now
-from .._tasks.execution import RELEASE, Settlement
+from .._tasks.execution import RELEASE, Settlement, failure
 from .leases import Lease
 
 
@@ -31,6 +31,8 @@ class Slot:
     started_at: float | None = None
     timeout: float = math.inf
     retries_timeout: bool = True
+    timeout_is_outage: bool | None = None
+    """None unless its task has `outage_on`."""
     verdict: Settlement | None = None
     """The settlement of a task that was asked to end, which is sent once it has."""
     cause: str = ""
@@ -49,6 +51,18 @@ class Slot:
     def has_started(self) -> bool:
         return self.started_at is not None
 
+    def start(self, timeout: float, retries_timeout: bool, timeout_is_outage: bool | None) -> None:
+        self.started_at = now()
+        self.timeout = timeout
+        self.retries_timeout = retries_timeout
+        self.timeout_is_outage = timeout_is_outage
+
+    def timeout_failure(self, message: str) -> Settlement:
+        return failure("TaskTimeout", message, terminal=not self.retries_timeout).with_outage(self.timeout_is_outage)
+
+    def note_crash(self, message: str) -> None:
+        self.verdict = failure("ProcessDied", message).with_outage(None if self.timeout_is_outage is None else False)
+
     def note_cancellation(self) -> None:
         self.cancelled_at = min(self.cancelled_at, now())
 
@@ -65,4 +79,5 @@ class Slot:
     def settlement(self) -> Settlement:
         if not self.verdict or self.verdict.verb not in ("fail", "terminal") or not self.stack:
             return self.verdict or RELEASE
-        return self.verdict._replace(fields={"output": self.verdict.fields["output"] | {"stack": self.stack}})
+        fields = self.verdict.fields
+        return self.verdict._replace(fields=fields | {"output": fields["output"] | {"stack": self.stack}})

@@ -273,8 +273,8 @@ class MillpondBackend(BaseTaskBackend):
 
     def _job_options(self, task: Task[..., Any]) -> Wire:
         fields, rule_options = options_of(task)
-        # Either would have no effect without retries.
-        needs_retries = rule_options.keys() & {"retry_on", "no_retry_on"}
+        # Each would have no effect without retries.
+        needs_retries = rule_options.keys() & {"retry_on", "no_retry_on", "outage_on"}
         if needs_retries and "retry_limit" not in self.app._client.queue_options.get(task.queue_name, {}):
             return {"retry_limit": QUEUE_DEFAULTS["retry_limit"]} | fields
         return fields

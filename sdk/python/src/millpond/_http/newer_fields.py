@@ -1,0 +1,54 @@
+"""The request fields that an older server refuses, and without which a request still works."""
+
+from collections.abc import Callable, Collection
+from typing import TypeVar
+
+from .._clock import now
+from .._errors import MillpondError
+from .._operation import Operation
+from .._records import Wire
+from .._warnings import warn_once
+
+T = TypeVar("T")
+
+_FIELDS = {
+    "declared_options": None,
+    "send_id": None,
+    "include_limit_delay": None,
+    "outage": "outage_on or a step's circuit_breaker=False",
+    "discard": "discard_failed_chunks",
+}
+"""Each with the application's option that depends on it."""
+
+
+class NewerFields:
+    def __init__(self, probe_interval: float) -> None:
+        self._probe_interval = probe_interval
+        self._refused_until: dict[str, float] = {}
+
+    def send(self, body: Wire, request: Callable[[Wire], Operation[T]]) -> Operation[T]:
+        """Sends the body without the fields that the server has refused, and again if it refuses another."""
+        refused = {name for name, until in self._refused_until.copy().items() if now() < until}
+        while True:
+            try:
+                return (yield from request(without(body, refused) if refused else body))
+            except MillpondError as error:
+                name = (error.field or "").rpartition(".")[2]
+                if error.code != "unknown_field" or name not in _FIELDS or name in refused:
+                    raise
+            refused.add(name)
+            self._refused_until[name] = now() + self._probe_interval
+            if option := _FIELDS[name]:
+                warn_once(f"{option} has no effect, because it needs a newer Millpond server; upgrade it")
+
+
+def without(body: Wire, names: Collection[str]) -> Wire:
+    """Removes these fields from a request and from its jobs and steps, and the chunks that have one."""
+    kept = {name: value for name, value in body.items() if name not in names}
+    for name in kept.keys() & {"job", "final_job"}:
+        kept[name] = without(kept[name], names)
+    for name in kept.keys() & {"jobs", "steps"}:
+        kept[name] = [without(item, names) for item in kept[name]]
+    if "chunks" in kept:
+        kept["chunks"] = [chunk for chunk in kept["chunks"] if chunk.keys().isdisjoint(names)]
+    return kept
