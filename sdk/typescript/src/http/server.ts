@@ -11,6 +11,7 @@ export type Feature =
   | 'combine'
   | 'after'
   | 'digest'
+  | 'discard'
   | 'id_seed'
   | 'ignores_cancellations'
   | 'report'

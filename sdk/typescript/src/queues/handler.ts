@@ -69,7 +69,8 @@ export interface WorkContext<Output = unknown> extends JobContext {
 /** The part of a handler's context that streams to the job's viewers. */
 export interface Emitter {
   /**
-   * Appends a JSON value of up to 64 KiB to the job's stream, without waiting. Any other value throws `invalid_field`.
+   * Appends a JSON value of up to 64 KiB to the job's stream, without waiting. `undefined` is skipped, and a value with
+   * bytes leaves a gap and reports `report_dropped`. Any other value throws `invalid_field`, which is never retried.
    * In an outage, the worker buffers a whole stream per job, and reports `report_dropped` if it drops chunks.
    *
    * If a string ends in half of a character, that half moves to the next string of the same source. A half that stays

@@ -13,14 +13,13 @@ import { segment } from '../wire/paths.js'
 import { asJson, isPromise, parse, type Json } from '../wire/schema.js'
 import type { SignalSchemas, Steps } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
-import { chunkJson } from '../worker/chunks.js'
-import { SurrogateJoiner } from '../worker/surrogates.js'
 import { HandlerSteps } from '../worker/steps/handler-steps.js'
 import { LocalJournal } from '../worker/steps/local.js'
 import { costOf } from './cost.js'
 import { JobHandle, type Sent } from './handle.js'
 import { taskJob, type TaskJob } from './job.js'
 import { LocalCalls } from './local-calls.js'
+import { LocalStream } from './local-stream.js'
 import { settingsOf, type Settings, type TaskOptions } from './options.js'
 import type { RefusedInputs } from './refused-inputs.js'
 import { linkedQueues } from './sender-queues.js'
@@ -45,7 +44,7 @@ type JobStub = Partial<Omit<TaskJob, 'batch'>> & {
    * reject with `invalid_state`.
    */
   sent?: RecordedSend[]
-  /** Receives the values that the handler emits. */
+  /** Receives the values that the handler emits, except those that `discardFailedChunks` removes. */
   emitted?: unknown[]
   /**
    * Replaces each step or call of these names with a result, or with a function. That of a call gets the input of each
@@ -183,19 +182,25 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     if (!Array.isArray(emitted)) throw invalidField('emitted', emitted, 'an array')
     checkObject('steps', stubs)
     const data = asJson(input)
-    const joiner = new SurrogateJoiner((json) => emitted.push(JSON.parse(json)))
+    const stream = new LocalStream(this.name, emitted)
     const job: JobStub = {
       ...{ id: newJobId(), queue: this.name, data, retryCount: 0, signal: new AbortController().signal },
       retryLimit: this.settings.job.retryLimit ?? QUEUE_DEFAULTS.retryLimit,
       ...{ progress() {}, log() {}, complete: ({ output }) => Promise.resolve(output as never) },
-      emit: (value) => joiner.write(value, chunkJson(value), steps.chunkOrigin() ?? {}),
+      emit: (value) => stream.emit(value, steps.chunkOrigin() ?? {}),
       parentOutputs: () => Promise.resolve({} as never),
       ...fields
     }
     const { schema } = this.settings
     const parsed = schema ? await parse(schema, data, { subject: this.#subject }) : data
     const calls = new LocalCalls(this.registry, job, stubs)
-    const journal = new LocalJournal(String(job.id), this.name, job.signals ?? {}, calls.run.bind(calls))
+    const journal = new LocalJournal(
+      String(job.id),
+      this.name,
+      job.signals ?? {},
+      calls.run.bind(calls),
+      stream.discard.bind(stream)
+    )
     const steps = new HandlerSteps(() => journal)
     steps.settings = this.settings
     const step = withStubs(steps.calls.step, stubs)
@@ -203,7 +208,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     try {
       return await (sent ? recordSends(sent, run) : run())
     } finally {
-      joiner.end()
+      stream.end()
     }
   }
 

@@ -75,6 +75,11 @@ export interface StepOptions {
   retries?: number
   /** The delay before each of `retries`, during which the job is suspended. Default: the job's delay and backoff. */
   retryDelayMs?: number
+  /**
+   * Whether viewers lose the chunks of a try as soon as it fails, so that half an answer does not stay in front of its
+   * fallback's. Default: false, so the chunks of a caught or final failure stay.
+   */
+  discardFailedChunks?: boolean
 }
 
 export interface StepContext {

@@ -1,6 +1,8 @@
 /** The chunks of one attempt that the server does not have yet. Each origin's dropped ones leave a marker. */
 
-import { invalidField } from '../base/errors.js'
+import { types } from 'node:util'
+
+import { invalidField, isObject, MillpondError, shareBetweenCopies } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 import { wellFormedJson } from '../base/well-formed.js'
 import { CHUNK_BYTES_MAX } from '../wire/request-limits.js'
@@ -15,30 +17,60 @@ const REPORT_BYTES_MAX = 256 * 1024
 const CARRIED_BYTES_MAX = 8 * 1024
 const CARRIED_CHUNKS_MAX = 100
 
+/** One try of a step's function. */
+export interface StepSource {
+  name: string
+  occurrence: number
+  try: number
+}
+
 /** Where a handler emitted a chunk: in a step's function, or after it had received the outcome of that order. */
 export interface Origin {
-  step?: { name: string; occurrence: number; try: number }
+  step?: StepSource
   after?: number
 }
 
-export type Chunk = Origin & ({ data: unknown } | { dropped: number })
+export type Chunk = Origin & ({ data: unknown } | { dropped: number } | { discard: true })
 
-/** A chunk, as text so that later changes to the handler's object are not sent. Without `json`, `count` dropped ones. */
+/**
+ * A chunk, as text so that later changes to the handler's object are not sent. Without `json`, `count` dropped ones, or
+ * the discard of its origin's chunks.
+ */
 interface Entry {
-  origin: Origin
+  origin: Origin & { discard?: true }
   json?: string
   bytes: number
   count: number
 }
 
-/** Returns the JSON of an emitted value, or throws. */
-export function chunkJson(value: unknown): string {
-  if (value === undefined) throw invalidField('chunk', value, 'a JSON value')
-  const json = wellFormedJson(encode('chunk', value))
-  const bytes = Buffer.byteLength(json)
-  if (bytes <= CHUNK_BYTES_MAX) return json
-  // The error can be stored, so it must not quote what a codec would hide.
-  throw invalidField('chunk', `${bytes} bytes`, `up to ${CHUNK_BYTES_MAX} bytes of JSON`, CHUNK_BYTES_MAX)
+export const BYTES_IN_CHUNK = 'a chunk has bytes, which are not JSON; emit them as text or base64'
+
+/** Also a `TerminalError`, because a retry would repeat the job's work only to emit the same value. */
+class InvalidChunkError extends MillpondError {
+  static {
+    shareBetweenCopies(this, 'TerminalError')
+  }
+}
+
+/** Returns the JSON of an emitted value, or nothing if it has bytes. Throws for any other value that cannot be stored. */
+export function chunkJson(value: unknown): string | undefined {
+  try {
+    const json = wellFormedJson(encode('chunk', value))
+    if (hasBytes(value)) return undefined
+    const bytes = Buffer.byteLength(json)
+    if (bytes <= CHUNK_BYTES_MAX) return json
+    // The error can be stored, so it must not quote what a codec would hide.
+    throw invalidField('chunk', `${bytes} bytes`, `up to ${CHUNK_BYTES_MAX} bytes of JSON`, CHUNK_BYTES_MAX)
+  } catch (error) {
+    throw error instanceof MillpondError ? new InvalidChunkError(error.code, error.message, error) : error
+  }
+}
+
+/** JSON would turn bytes into an object. A value with its own `toJSON` has chosen its form, unless it is a `Buffer`. */
+function hasBytes(value: unknown): boolean {
+  if (!isObject(value)) return false
+  if (ArrayBuffer.isView(value) || types.isAnyArrayBuffer(value)) return true
+  return typeof value.toJSON !== 'function' && Object.values(value).some(hasBytes)
 }
 
 function markerOf(markers: Map<string, Entry>, origin: Origin): Entry {
@@ -82,11 +114,11 @@ export class ChunkBuffer {
     return this.#entries.length - this.#gapCount <= CARRIED_CHUNKS_MAX && this.#bytes <= CARRIED_BYTES_MAX
   }
 
-  /** Returns false if the buffer is full. */
-  add(json: string, origin: Origin): boolean {
+  /** Adds a chunk, or without `json` the marker of a dropped one. Returns false if the buffer is full. */
+  add(json: string | undefined, origin: Origin): boolean {
     if (this.#isClosed) return true
     this.#addedCount += 1
-    const bytes = Buffer.byteLength(json)
+    const bytes = Buffer.byteLength(json ?? '')
     // It takes one chunk more than a stream does, so that the server ends the stream instead of leaving a hole in it.
     if (this.#entries.length <= STREAM_CHUNKS_MAX && this.#bytes <= STREAM_BYTES_MAX) {
       this.#entries.push({ origin, json, bytes, count: 1 })
@@ -99,15 +131,23 @@ export class ChunkBuffer {
     return false
   }
 
+  /** Adds the discard of a try's chunks. It is never dropped, since a full stream still shows them. */
+  discard(step: StepSource): void {
+    this.#addedCount += 1
+    this.#entries.push({ origin: { step, discard: true }, bytes: 0, count: 1 })
+  }
+
   /** Returns the chunks of the next report. They stay here until `confirm` or `dropTaken`. */
-  take(): Chunk[] | undefined {
+  take(withDiscards: boolean): Chunk[] | undefined {
     const chunks: Chunk[] = []
     this.#isGapDue = false
     let total = 0
     for (const { origin, json, bytes, count } of this.#entries) {
       total += bytes
       if (chunks.length === REPORT_CHUNKS_MAX || total > REPORT_BYTES_MAX) break
-      chunks.push(json === undefined ? { ...origin, dropped: count } : { ...origin, data: JSON.parse(json) as unknown })
+      if (json !== undefined) chunks.push({ ...origin, data: JSON.parse(json) as unknown })
+      else if (!origin.discard) chunks.push({ ...origin, dropped: count })
+      else if (withDiscards) chunks.push({ step: origin.step, discard: true })
       this.#taken += 1
     }
     return chunks.length > 0 ? chunks : undefined
@@ -143,6 +183,13 @@ export class ChunkBuffer {
   drained(): Promise<void> | undefined {
     if (this.#entries.length === this.#gapCount) return undefined
     return new Promise((resolve) => this.#waiters.push({ count: this.#addedCount, resolve }))
+  }
+
+  /** Closes the buffer because the stream is full, but keeps the discards that were not sent. */
+  closeAsFull(): void {
+    const unsent = this.#entries.slice(this.#taken)
+    this.close()
+    for (const { origin } of unsent) if (origin.discard && origin.step) this.discard(origin.step)
   }
 
   /** Forgets all chunks, and ignores further ones. */

@@ -105,6 +105,7 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
 
   /** Checks a chunk, and buffers it if it has an origin. A late one is sent too, because a transaction may roll back. */
   emit(value: unknown, origin: Origin | undefined): void {
+    if (value === undefined) return
     const json = chunkJson(value)
     if (!origin) return
     this.reporter?.emit(value, json, origin)

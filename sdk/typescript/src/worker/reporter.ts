@@ -10,9 +10,9 @@ import { invalidField, isQueueGone, messageOf, MillpondError } from '../base/err
 import { wellFormedJson } from '../base/well-formed.js'
 import { reachesServer } from '../http/connection.js'
 import { isOutage, isProxyPage, persist, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
-import { isUnknownField } from '../http/server.js'
+import { isUnknownField, unsupported } from '../http/server.js'
 import { PROGRESS_BYTES_MAX } from '../wire/request-limits.js'
-import { ChunkBuffer, type Chunk, type Origin } from './chunks.js'
+import { BYTES_IN_CHUNK, ChunkBuffer, type Chunk, type Origin, type StepSource } from './chunks.js'
 import type { Owner } from './owner.js'
 import type { LeasedJob } from './settlement.js'
 import { SurrogateJoiner, type StepName } from './surrogates.js'
@@ -106,16 +106,32 @@ export class Reporter {
     this.#sending ??= this.#run()
   }
 
-  emit(value: unknown, json: string, origin: Origin): void {
+  /** Buffers a chunk, or a gap if it has no `chunkJson`. */
+  emit(value: unknown, json: string | undefined, origin: Origin): void {
     this.#joiner ??= new SurrogateJoiner(this.#addChunk.bind(this))
-    this.#joiner.write(value, json, origin)
+    if (json !== undefined) return this.#joiner.write(value, json, origin)
+    this.#warn(new TypeError(BYTES_IN_CHUNK), 'chunks with bytes')
+    this.#addChunk(undefined, origin)
   }
 
-  #addChunk(json: string, origin: Origin): void {
+  /** Removes the chunks of a step's try from the stream. */
+  discard(step: StepSource): void {
+    this.#joiner?.endStep(step)
+    if (this.#state === 'closed' || !this.#chunks) return
+    if (!this.#owner.session.connection.server.supports('discard')) return this.#warnOfLackingDiscards()
+    this.#chunks.discard(step)
+    this.#sendSoon()
+  }
+
+  #addChunk(json: string | undefined, origin: Origin): void {
     if (this.#state === 'closed') return
     this.#chunks ??= new ChunkBuffer()
     // A full buffer holds more than a stream does, so the server is about to end the stream.
     if (!this.#chunks.add(json, origin)) this.#warn(new Error(STREAM_FULL), 'chunks')
+    this.#sendSoon()
+  }
+
+  #sendSoon(): void {
     if (this.#endsPauseOnChunk) this.#endPause?.()
     this.#sending ??= this.#run()
   }
@@ -267,7 +283,7 @@ export class Reporter {
       progress: this.#progress && (JSON.parse(this.#progress) as unknown),
       logs: this.#lines.length > 0 ? this.#lines : undefined,
       dropped_count: this.#droppedCount || undefined,
-      chunks: this.#chunks?.take()
+      chunks: this.#chunks?.take(this.#owner.session.connection.server.supports('discard'))
     }
     this.#progress = undefined
     this.#lines = []
@@ -320,15 +336,15 @@ export class Reporter {
     }
     try {
       const response = await persist(send, { othersPass, pause })
-      if (response?.stream_full && report?.chunks) this.#endStream(STREAM_FULL)
+      if (response?.stream_full && report?.chunks) {
+        this.#chunks?.closeAsFull()
+        this.#warn(new Error(STREAM_FULL), 'chunks')
+      }
       if (response && this.#current === report) this.#chunks?.confirm()
     } catch (error) {
       if (isQueueGone(error)) return this.close()
-      if (report && this.#current === report && isUnknownField(error, 'chunks')) {
-        this.#putBack(report)
-        this.#current = undefined
-        return this.#endStream('the server has no streams; upgrade it')
-      }
+      if (report && this.#current === report && isUnknownField(error, 'chunks', 'discard'))
+        return this.#fallBack(report, error)
       if (this.#current === report) this.#chunks?.dropTaken()
       this.#droppedCount += (report?.dropped_count ?? 0) + (report?.logs?.length ?? 0)
       this.#warn(error)
@@ -338,9 +354,17 @@ export class Reporter {
     this.#outage = undefined
   }
 
-  #endStream(reason: string): void {
+  /** Sends a report again without what an older server has refused. */
+  #fallBack(report: Report, refusal: unknown): void {
+    this.#putBack(report)
+    this.#current = undefined
+    if (this.#owner.session.connection.server.noteRefusal('discard', refusal)) return this.#warnOfLackingDiscards()
     this.#chunks?.close()
-    this.#warn(new Error(reason), 'chunks')
+    this.#warn(new Error('the server has no streams; upgrade it'), 'chunks')
+  }
+
+  #warnOfLackingDiscards(): void {
+    this.#warn(new Error(unsupported('discardFailedChunks')), 'a discard')
   }
 
   /** Warns once per attempt, because a handler may report in a loop. */

@@ -30,7 +30,7 @@ async function streamOf(handle) {
 
 test('emit copies its value and refuses one that cannot be stored, also in task.run', async (t) => {
   function handler({ emit }) {
-    for (const value of [undefined, 1n, NaN, new Map(), LARGE + LARGE])
+    for (const value of [1n, NaN, new Map(), LARGE + LARGE])
       assert.throws(() => emit(value), { code: 'invalid_field', field: 'chunk' })
     const value = { start_at: 'half \ud83d' }
     emit(value)
@@ -41,6 +41,33 @@ test('emit copies its value and refuses one that cannot be stored, also in task.
   assert.deepEqual(emitted, [{ start_at: 'half \ufffd' }])
   assert.deepEqual(await streamOf((await start(t, handler)).handle), [...emitted, 'completed'])
 })
+
+test('emit skips undefined, and reports bytes with a gap, also in task.run', async (t) => {
+  const values = ['a', undefined, Buffer.from('b'), { audio: [new Uint8Array(1)] }, new ArrayBuffer(1), 'c']
+  const handler = ({ emit }) => values.forEach(emit)
+  const warnings = t.mock.method(process, 'emitWarning', () => {})
+  const emitted = []
+  await fixture.millpond.task('bytes', (_, job) => handler(job)).run(null, { emitted })
+  assert.deepEqual([emitted, warnings.mock.callCount()], [['a', 'c'], 3])
+  const { handle, errors } = await start(t, handler)
+  const stream = await streamOf(handle)
+  assert.deepEqual([...new Set(stream)], ['a', 'dropped', 'c', 'completed'])
+  assert.equal(errors.length, 1)
+  assert.match(errors[0], /emit them as text or base64/)
+})
+
+for (const options of [undefined, {}, { retries: 2, retryDelayMs: 0 }]) {
+  test(`a refused chunk repeats neither its job nor its step: ${JSON.stringify(options)}`, async (t) => {
+    let runs = 0
+    function handler({ emit, step }) {
+      const write = () => (runs++, emit(1n))
+      return options ? step('write', write, options) : write()
+    }
+    const { handle } = await start(t, handler, {}, { retryLimit: 2 })
+    await assert.rejects(handle.result(), /chunk cannot be stored/)
+    assert.equal(runs, 1)
+  })
+}
 
 test('a burst of several reports is stored before the settlement', async (t) => {
   const numbers = [...Array(2500).keys()]

@@ -48,8 +48,9 @@ export function checked<T>(name: unknown, check: () => T, kind?: string): T {
 }
 
 export function checkStepOptions(options: StepOptions): void {
-  refuseUnknown(options, ['retries', 'retryDelayMs'])
-  const { retries, retryDelayMs } = options
+  refuseUnknown(options, ['retries', 'retryDelayMs', 'discardFailedChunks'])
+  const { retries, retryDelayMs, discardFailedChunks = false } = options
+  checkBoolean('discardFailedChunks', discardFailedChunks)
   if (retries !== undefined) checkInteger('retries', retries, 0, RETRIES_MAX)
   if (retryDelayMs === undefined) return
   if (retries === undefined) throw invalidField('retryDelayMs', retryDelayMs, 'none without retries')

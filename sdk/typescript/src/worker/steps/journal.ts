@@ -9,6 +9,7 @@ import { duration, fromWire } from '../../wire/convert.js'
 import type { JobStepResult } from '../../wire/generated.js'
 import type { ActiveJob } from '../../wire/types.js'
 import { type Attempt } from '../attempt.js'
+import type { StepSource } from '../chunks.js'
 import { holdOf, SnoozeError } from '../delays.js'
 import type { Lease } from '../lease.js'
 import { rejection } from '../native-kind.js'
@@ -100,6 +101,10 @@ export class LeaseJournal implements Journal {
       ({ number, outcome }) => outcome === 'failed' && number === this.job.retryCount + 1
     )
     return refunded && Date.parse(refunded.end_time)
+  }
+
+  discardChunks(step: StepSource): void {
+    this.#lease.reporter?.discard(step)
   }
 
   trace<T>({ name, occurrence }: StepKey, run: () => Promise<T>): Promise<T> {

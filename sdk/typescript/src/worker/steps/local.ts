@@ -2,6 +2,7 @@
 
 import { now } from '../../base/clock.js'
 import { invalidField, MillpondError } from '../../base/errors.js'
+import type { StepSource } from '../chunks.js'
 import { resultJson } from './checks.js'
 import type { ChildOutcome, Children, ChildStore, Journal, StepKey, StoredStep, Write } from './types.js'
 
@@ -22,6 +23,7 @@ export class LocalJournal implements Journal {
       this.#outcomes.get(number)?.filter(({ state }) => !filter || state !== 'completed') ?? []
     ]
   }
+  readonly discardChunks: (step: StepSource) => void
   readonly #runChildren: RunChildren
   readonly #outcomes = new Map<number, ChildOutcome[]>()
   readonly #signals: Map<string, unknown>
@@ -30,11 +32,18 @@ export class LocalJournal implements Journal {
   #offsetMs = Date.now() - now()
 
   /** The first wait for each name in `signals` gets that data. */
-  constructor(scope: string, queue: string, signals: Record<string, unknown>, runChildren: RunChildren) {
+  constructor(
+    scope: string,
+    queue: string,
+    signals: Record<string, unknown>,
+    runChildren: RunChildren,
+    discardChunks: (step: StepSource) => void
+  ) {
     if (typeof signals !== 'object' || signals === null)
       throw invalidField('signals', signals, 'an object of data by name')
     this.scope = scope
     this.#runChildren = runChildren
+    this.discardChunks = discardChunks
     this.job = { queue, retryCount: 0 }
     this.#signals = new Map(Object.entries(signals))
   }

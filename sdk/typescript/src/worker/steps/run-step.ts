@@ -204,6 +204,10 @@ export class RunSteps {
     }
     try {
       return await enclosing.run(scope, run, context)
+    } catch (error) {
+      if (step.options.discardFailedChunks)
+        journal.discardChunks({ name: scope.name, occurrence: scope.occurrence, try: scope.try })
+      throw error
     } finally {
       scope.runner = undefined
       scope.outer = undefined

@@ -4,6 +4,7 @@ import type { ENDINGS } from '../../wire/failure.js'
 import type { StandardSchema } from '../../wire/schema.js'
 import type { JobStep } from '../../wire/step-types.js'
 import type { JobAddress } from '../../wire/types.js'
+import type { StepSource } from '../chunks.js'
 import type { Settlement, StepFailure } from '../settlement.js'
 
 export type StepKey = Pick<JobStep, 'kind' | 'name' | 'occurrence'>
@@ -117,6 +118,8 @@ export interface Journal {
   store(write: Write): Promise<StoredStep | undefined>
   /** Returns when the job last failed under its current `retryCount`, which a circuit breaker's refund leaves as it is. */
   readRefundTime?(): Promise<number | undefined>
+  /** Removes the chunks of a try from the job's stream. */
+  discardChunks(step: StepSource): void
   /** Runs a step in its span. */
   trace<T>(key: StepKey, run: () => Promise<T>): Promise<T>
   /** Decides the attempt: it ends with `release`, or else as if the handler had thrown `reason`. */

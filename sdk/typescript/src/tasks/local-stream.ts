@@ -1,0 +1,43 @@
+/** The stream of `Task.run`, which a test reads as an array. */
+
+import { isDeepStrictEqual } from 'node:util'
+
+import { BYTES_IN_CHUNK, chunkJson, type Origin, type StepSource } from '../worker/chunks.js'
+import { SurrogateJoiner } from '../worker/surrogates.js'
+
+/** @internal */
+export class LocalStream {
+  readonly #task: string
+  readonly #values: unknown[]
+  /** The step of each of the values, by its index. */
+  readonly #steps: (StepSource | undefined)[] = []
+  readonly #joiner = new SurrogateJoiner((json, { step }) => {
+    this.#steps[this.#values.length] = step
+    this.#values.push(JSON.parse(json))
+  })
+
+  constructor(task: string, values: unknown[]) {
+    this.#task = task
+    this.#values = values
+  }
+
+  emit(value: unknown, origin: Origin): void {
+    if (value === undefined) return
+    const json = chunkJson(value)
+    if (json === undefined) process.emitWarning(`task ${this.#task}: ${BYTES_IN_CHUNK}`)
+    else this.#joiner.write(value, json, origin)
+  }
+
+  discard(step: StepSource): void {
+    this.#joiner.endStep(step)
+    for (let index = this.#steps.length - 1; index >= 0; index--) {
+      if (!isDeepStrictEqual(this.#steps[index], step)) continue
+      this.#steps.splice(index, 1)
+      this.#values.splice(index, 1)
+    }
+  }
+
+  end(): void {
+    this.#joiner.end()
+  }
+}
