@@ -105,12 +105,17 @@ class JobHandle(_Connected, Generic[R_co]):
             for event in read_events(await arun(viewer.read()), self._types):
                 yield event
 
-    def _events_response(self: "JobHandle[Any]", request: object) -> Operation[Any]:
+    def _events_response(self: "JobHandle[Any]", request: object, *, max_time: Duration | None = None) -> Operation[Any]:
         """Returns server-sent events for a request of Django, Starlette or FastAPI. Check first whose job it is.
+
+        It resumes from the request's `Last-Event-ID`, or else from `lastEventId` in its query.
+
+        `max_time` ends the response, and a browser then resumes it. Many web servers do not stop while a response is
+        open, so 20 suits a stop timeout of 30 s. By default there is no limit, because curl does not reconnect.
 
         Under Django, it closes the request's database connections when it starts, except those in an atomic block.
         """
-        return events_response(self._client, self.queue, self.id, request)
+        return events_response(self._client, self.queue, self.id, request, max_time)
 
     def _get(self: "JobHandle[Any]") -> Operation[Job]:
         """Returns the job with its state, progress, logs and failed attempts."""

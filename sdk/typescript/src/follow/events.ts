@@ -17,13 +17,17 @@ export async function* followJob(
   refuseUnknown(options, ['after', 'signal'])
   const { after, signal } = options
   if (after !== undefined && typeof after !== 'string') throw invalidField('after', after, "an event's id")
-  // Node warns if many viewers listen to one signal.
-  for await (const page of eventPages(connection, { queue, id, after }, signal && AbortSignal.any([signal]))) {
+  for await (const page of eventPages(connection, { queue, id, after }, ownSignal(signal))) {
     for (const event of page) {
       signal?.throwIfAborted()
       yield event
     }
   }
+}
+
+/** Returns a signal for one viewer, because Node warns if many listen to one. Next.js's edge runtime lacks `any`. */
+export function ownSignal(signal: AbortSignal | undefined): AbortSignal | undefined {
+  return signal && typeof AbortSignal.any === 'function' ? AbortSignal.any([signal]) : signal
 }
 
 /** Yields the events of each response. `first` is one that the caller has already read. */

@@ -1,13 +1,13 @@
 /** A job's events as server-sent events. `EventSource` reconnects after a body ends, and gives up on any status but 200. */
 
-import { now, until } from '../base/timers.js'
-import { hasCode, invalidField } from '../base/errors.js'
+import { now, TIMER_MAX_MS, until } from '../base/timers.js'
+import { checkInteger, hasCode, invalidField, refuseUnknown } from '../base/errors.js'
 import { checkDecoded } from '../codec/bodies.js'
 import { isOutage, isProxyPage } from '../http/retry.js'
 import type { JobAddress } from '../wire/types.js'
-import { eventPages } from './events.js'
+import { eventPages, ownSignal } from './events.js'
 import { readNews, throwIfRefused, type Cursor, type News, type Requester } from './request.js'
-import type { EventsRequest, JobEvent } from './types.js'
+import type { EventsRequest, EventsResponseOptions, JobEvent } from './types.js'
 
 /** Below the idle timeouts of common proxies. */
 const KEEP_ALIVE_MS = 15_000
@@ -15,9 +15,17 @@ const RECONNECT_MS = 1000
 const UNCACHED = { 'cache-control': 'no-store, no-transform' }
 const HEADERS = { ...UNCACHED, 'content-type': 'text/event-stream', 'x-accel-buffering': 'no' }
 
-export async function eventsResponse(connection: Requester, job: JobAddress, request: EventsRequest) {
+export async function eventsResponse(
+  connection: Requester,
+  job: JobAddress,
+  request: EventsRequest,
+  options: EventsResponseOptions
+) {
   if (typeof request?.headers?.get !== 'function') throw invalidField('request', request, 'a web Request')
-  const cursor = { queue: job.queue, id: job.id, after: request.headers.get('last-event-id') || undefined }
+  refuseUnknown(options, ['maxMs'])
+  const { maxMs } = options
+  const endAt = maxMs === undefined ? Infinity : now() + checkInteger('maxMs', maxMs, 0, TIMER_MAX_MS)
+  const cursor = { queue: job.queue, id: job.id, after: lastEventId(request) }
   let first: News | undefined
   try {
     first = (await readNews(connection, [cursor], 0))[0]
@@ -30,39 +38,59 @@ export async function eventsResponse(connection: Requester, job: JobAddress, req
   }
   checkDecoded(first)
   if (first?.done && !first.events?.length) return empty(204)
-  return new Response(bodyOf(connection, cursor, request, first), { headers: HEADERS })
+  return new Response(bodyOf(connection, cursor, request, first, endAt), { headers: HEADERS })
+}
+
+/** A new `EventSource` can set only the query. It keeps that URL when it reconnects, so its header is the later ID. */
+function lastEventId({ headers, url = '' }: EventsRequest): string | undefined {
+  const query = new URLSearchParams(/\?[^#]*/.exec(url)?.[0])
+  return headers.get('last-event-id') || query.get('lastEventId') || undefined
 }
 
 function empty(status: number): Response {
   return new Response(null, { status, headers: UNCACHED })
 }
 
-function bodyOf(connection: Requester, cursor: Cursor, request: EventsRequest, first: News | undefined) {
-  const cancelled = new AbortController()
-  const signal = request.signal ? AbortSignal.any([cancelled.signal, request.signal]) : cancelled.signal
-  const pages = eventPages(connection, cursor, signal, first)
+function bodyOf(connection: Requester, cursor: Cursor, request: EventsRequest, first: News | undefined, endAt: number) {
+  const polling = new AbortController()
+  const stopPolling = () => polling.abort()
+  const pages = eventPages(connection, cursor, polling.signal, first)
+  const leaving = ownSignal(request.signal)
   const encoder = new TextEncoder()
-  let reading: Promise<IteratorResult<JobEvent[], void> | undefined> | undefined
+  let isCancelled = false
+  let reading: Promise<JobEvent[] | void> | undefined
+  const nextPage = async () => {
+    leaving?.addEventListener('abort', stopPolling)
+    // An error ends the body. If it lasts, the browser's next request reports it.
+    const page = await pages.next().catch(() => undefined)
+    leaving?.removeEventListener('abort', stopPolling)
+    return page?.value
+  }
   const nextText = async () => {
     // This also keeps the request alive: Node's stops aborting its signal once it has been collected.
     if (request.signal?.aborted) return undefined
-    // An error ends the body. If it lasts, the browser's next request reports it.
-    reading ??= pages.next().catch(() => undefined)
-    if (!(await until(now() + KEEP_ALIVE_MS, reading))) return ': keep-alive\n\n'
+    reading ??= nextPage()
+    if (!(await until(Math.min(now() + KEEP_ALIVE_MS, endAt), reading))) return ': keep-alive\n\n'
     const page = await reading
     reading = undefined
-    return page?.value?.map(messageOf).join('')
+    return page?.map(messageOf).join('')
   }
   return new ReadableStream<Uint8Array>({
     // Many servers send the headers only with the first bytes.
     start: (controller) => controller.enqueue(encoder.encode(`retry: ${RECONNECT_MS}\n\n`)),
     async pull(controller) {
       const text = await nextText()
-      if (cancelled.signal.aborted) return
-      if (text === undefined) controller.close()
-      else controller.enqueue(encoder.encode(text))
+      if (isCancelled) return
+      // The time is checked after a page, so that a viewer advances however short its responses are.
+      if (text !== undefined) controller.enqueue(encoder.encode(text))
+      if (text !== undefined && now() < endAt) return
+      stopPolling()
+      controller.close()
     },
-    cancel: () => cancelled.abort()
+    cancel() {
+      isCancelled = true
+      stopPolling()
+    }
   })
 }
 

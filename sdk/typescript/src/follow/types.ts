@@ -22,8 +22,18 @@ export interface EventsOptions {
   signal?: AbortSignal | undefined
 }
 
+export interface EventsResponseOptions {
+  /**
+   * Ends the response after this time, and a browser then resumes it. Many web servers do not stop while a response is
+   * open, so 20,000 suits a stop timeout of 30 s. Default: no limit, because a client such as curl does not reconnect.
+   */
+  maxMs?: number | undefined
+}
+
 /** The parts of a web `Request` that `eventsResponse` reads. */
 export interface EventsRequest {
   headers: { get(name: string): string | null }
+  /** A URL, or a path with its query. */
+  url?: string | undefined
   signal?: AbortSignal | undefined
 }

@@ -5,7 +5,7 @@ import { encode } from '../base/exact-json.js'
 import { now } from '../base/timers.js'
 import { followJob } from '../follow/events.js'
 import { eventsResponse } from '../follow/response.js'
-import type { EventsOptions, EventsRequest, JobEvent } from '../follow/types.js'
+import type { EventsOptions, EventsRequest, EventsResponseOptions, JobEvent } from '../follow/types.js'
 import type { Connection } from '../http/connection.js'
 import type { JobQueue } from '../queues/job-queue.js'
 import { readSurvivor } from '../queues/survivor.js'
@@ -69,12 +69,12 @@ export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalS
   }
 
   /**
-   * Returns the job's events as server-sent events, from the request's `Last-Event-ID` on and without a failed job's
-   * error. Check first that the user may see the job. The response ends with the request's `signal`, and sends a
-   * comment after 15 s of silence.
+   * Returns the job's events as server-sent events, without a failed job's error. It resumes from the request's
+   * `Last-Event-ID`, or else from `lastEventId` in its query. Check first that the user may see the job. The response
+   * ends with the request's `signal` or after `maxMs`, and sends a comment after 15 s of silence.
    */
-  eventsResponse(request: EventsRequest): Promise<Response> {
-    return eventsResponse(this.#connection, this, request)
+  eventsResponse(request: EventsRequest, options: EventsResponseOptions = {}): Promise<Response> {
+    return eventsResponse(this.#connection, this, request, options)
   }
 
   /** Returns the job with its state, progress, logs and failed attempts. Rejects with `job_not_found`. */

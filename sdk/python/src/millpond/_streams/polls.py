@@ -47,9 +47,12 @@ class NextNews:
     server: Connection
     job: Wire
     busy_until: float
+    end: float
+    """When a thread stops waiting. A task is cancelled instead, because its poll is shared."""
 
     def run(self) -> Wire:
-        return run(poll(self.server, [self.job], _LONG_WAIT)).get(0, {})
+        wait = min(max(self.end - now(), 0), _LONG_WAIT)
+        return run(poll(self.server, [self.job], wait)).get(0, {})
 
     async def arun(self) -> Wire:
         key = (self.server, asyncio.get_running_loop())

@@ -1,14 +1,18 @@
 """A job's events as server-sent events. A web framework is imported only for a request of its own."""
 
+import asyncio
 import importlib
+import math
 import re
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from typing import Any
 
 from .._client import Client
-from .._errors import MillpondError, invalid_field
+from .._clock import now
+from .._errors import MillpondError, invalid_field, seconds
 from .._operation import Operation, arun, run
+from .._options import Duration
 from .._records import Wire
 from .._wire.json import encode
 from .viewer import Viewer
@@ -25,10 +29,11 @@ _KEEP_ALIVE = b": keep-alive\n\n"
 _STATUSES = {"job_not_found": 404, "invalid_field": 400}
 
 
-def events_response(client: Client, queue: str, id: str, request: Any) -> Operation[Any]:
+def events_response(client: Client, queue: str, id: str, request: Any, max_time: Duration | None) -> Operation[Any]:
     empty, streaming = _response_classes(request)
+    end = math.inf if max_time is None else now() + seconds("max_time", max_time)
     try:
-        viewer = Viewer(client, queue, id, request.headers.get("last-event-id"))
+        viewer = Viewer(client, queue, id, _last_event_id(request))
         first = yield from viewer.read_now()
     except MillpondError as error:
         if error.code not in _STATUSES:
@@ -38,7 +43,14 @@ def events_response(client: Client, queue: str, id: str, request: Any) -> Operat
         return empty(204)
     # Django reads the whole of an iterator that does not suit its server before it sends anything.
     is_asgi = hasattr(request, "scope")
-    return streaming((_abody if is_asgi else _body)(request, viewer, first), headers=_HEADERS)
+    return streaming((_abody if is_asgi else _body)(request, viewer, first, end), headers=_HEADERS)
+
+
+def _last_event_id(request: Any) -> str | None:
+    """A new `EventSource` can set only the query. It keeps that URL when it reconnects, so its header is later."""
+    query = request.GET if _is_django(request) else request.query_params
+    id: str | None = request.headers.get("last-event-id") or query.get("lastEventId")
+    return id
 
 
 def _is_django(request: object) -> bool:
@@ -63,23 +75,28 @@ def _close_django_connections() -> None:
             connection.close()
 
 
-def _body(request: object, viewer: Viewer, first: list[Wire]) -> Iterator[bytes]:
+def _body(request: object, viewer: Viewer, first: list[Wire], end: float) -> Iterator[bytes]:
     if _is_django(request):
         _close_django_connections()
     yield _RECONNECT_DELAY + _messages(first)
     with _ending_at_refusal():
-        while not viewer.is_done:
-            yield _messages(run(viewer.read()))
+        while not viewer.is_done and now() < end:
+            yield _messages(run(viewer.read(end)))
 
 
-async def _abody(request: object, viewer: Viewer, first: list[Wire]) -> AsyncIterator[bytes]:
+async def _abody(request: object, viewer: Viewer, first: list[Wire], end: float) -> AsyncIterator[bytes]:
     if _is_django(request):
         # They belong to the thread that runs the request's synchronous code.
         await importlib.import_module("asgiref.sync").sync_to_async(_close_django_connections)()
     yield _RECONNECT_DELAY + _messages(first)
     with _ending_at_refusal():
-        while not viewer.is_done:
-            yield _messages(await arun(viewer.read()))
+        while not viewer.is_done and now() < end:
+            try:
+                async with asyncio.timeout(None if end == math.inf else end - now()):
+                    events = await arun(viewer.read())
+            except TimeoutError:
+                return
+            yield _messages(events)
 
 
 @contextmanager

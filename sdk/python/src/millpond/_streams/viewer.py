@@ -1,5 +1,6 @@
 """One viewer's place in a job's events. It advances only with the events that it returns, so any poll can be repeated."""
 
+import math
 import re
 
 from .._client import Client
@@ -42,13 +43,13 @@ class Viewer:
             return []
         return self._advance(news.get(0, {}))
 
-    def read(self) -> Operation[list[Wire]]:
+    def read(self, end: float = math.inf) -> Operation[list[Wire]]:
         """Waits for the next events. Returns none after a while without any, also in an outage."""
         try:
-            news = yield NextNews(self._client.connection, self._job, self._busy_until)
+            news = yield NextNews(self._client.connection, self._job, self._busy_until, end)
         except MillpondError as error:
             self._raise_unless_outage(error)
-            yield Sleep(self._retry_delay)
+            yield Sleep(min(self._retry_delay, end - now()))
             self._retry_delay = min(self._retry_delay * 2, _RETRY_DELAY_MAX)
             return []
         self._retry_delay = RETRY_INTERVAL
