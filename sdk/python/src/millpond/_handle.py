@@ -12,7 +12,7 @@ from ._client import Client
 from ._clock import now
 from ._endings import ending_error, summary
 from ._errors import MillpondError, ResultTimeoutError, output_unavailable, seconds
-from ._http.connection import LONG_POLL, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
+from ._http.connection import LONG_POLL, TRY_TIMEOUT, is_outage, retry_pause
 from ._job_events import JobEvent, read_events
 from ._operation import Operation, Sleep, arun, both, run
 from ._options import Duration, duration, given
@@ -105,7 +105,9 @@ class JobHandle(_Connected, Generic[R_co]):
             for event in read_events(await arun(viewer.read()), self._types):
                 yield event
 
-    def _events_response(self: "JobHandle[Any]", request: object, *, max_time: Duration | None = None) -> Operation[Any]:
+    def _events_response(
+        self: "JobHandle[Any]", request: object, *, max_time: Duration | None = None
+    ) -> Operation[Any]:
         """Returns server-sent events for a request of Django, Starlette or FastAPI. Check first whose job it is.
 
         It resumes from the request's `Last-Event-ID`, or else from `lastEventId` in its query.
@@ -275,7 +277,8 @@ class JobHandle(_Connected, Generic[R_co]):
                         continue
                     if not is_outage(error):
                         raise
-                    reason, interval = str(error), RETRY_INTERVAL
+                    reason = str(error)
+                    interval = retry_pause(error)
                 else:
                     if job["state"] in ("completed", "failed", "cancelled"):
                         output = self._client.coder.decode(f"the result of job {job['id']}", _output(job))

@@ -240,8 +240,13 @@ export class HttpConnection implements Connection {
 
 /** Returns the wait before a retry, or undefined if a proxy's rate limit outlasts the call. */
 function retryPauseMs(error: MillpondError, backoffMs: number, leftMs: number): number | undefined {
-  const pauseMs = (error.status === 429 ? error.retryAfterMs : undefined) ?? backoffMs
-  if (error.code === 'unexpected_response' && error.retryAfterMs && pauseMs >= leftMs) return undefined
+  const isFromProxy = error.code === 'unexpected_response'
+  let pauseMs = (isFromProxy || error.status === 429 ? error.retryAfterMs : undefined) ?? backoffMs
+  if (isFromProxy && error.retryAfterMs && pauseMs >= leftMs) {
+    if (error.status === 429) return undefined
+    // A gateway only estimates an outage, so the server may be back in time.
+    pauseMs = Math.max(leftMs / 2, backoffMs)
+  }
   // The jitter is capped, because a rate limit can ask for most of the timeout.
   return Math.min(pauseMs + (Math.min(pauseMs, RETRY_DELAY_MAX_MS) * Math.random()) / 2, leftMs)
 }

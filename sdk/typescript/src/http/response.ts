@@ -6,8 +6,8 @@ import type { RoundingCheck } from './rounding.js'
 import type { Request, Response } from './transport.js'
 
 const SHOWN_LENGTH_MAX = 200
-/** A proxy returns these while the server behind it restarts. Those from 520 are Cloudflare's. */
-const GATEWAY_FAILURES = [502, 503, 504, 520, 521, 522, 523, 524]
+/** A maintenance page can ask for an hour whatever the outage, which would stall a wait for a result or a viewer. */
+const GATEWAY_DELAY_MAX_MS = 60_000
 /** A proxy's page can be JSON with status 200, so the routes of senders and workers must return one of these fields. */
 const EXPECTED_FIELDS: [route: RegExp, fields: string[]][] = [
   [/\/jobQueues\/[^/]+:(send|fetch|complete|fail|release|touch|report|step)$/, ['results', 'jobs', 'ids']],
@@ -92,14 +92,18 @@ function proxyError({ status, headers }: Response, text: string): MillpondError 
     return new MillpondError(code, message, { status })
   }
   const message = `the response is not from a Millpond server: status ${status}, ${shown(text)}`
+  const delayMs = delayOf(headers?.get('retry-after'))
   // A rate limiter refuses a request before it forwards it.
-  if (status === 429)
-    return new MillpondError(code, message, {
-      status,
-      retryable: true,
-      retryAfterMs: delayOf(headers?.get('retry-after'))
-    })
-  return new MillpondError(code, message, { status, retryable: GATEWAY_FAILURES.includes(status), effect: 'unknown' })
+  if (status === 429) return new MillpondError(code, message, { status, retryable: true, retryAfterMs: delayMs })
+  if (!isGatewayFailure(status)) return new MillpondError(code, message, { status, effect: 'unknown' })
+  // Even "cannot connect" describes only the gateway's last try, and an earlier one may have reached the server.
+  const retryAfterMs = delayMs && Math.min(delayMs, GATEWAY_DELAY_MAX_MS)
+  return new MillpondError(code, message, { status, retryable: true, effect: 'unknown', retryAfterMs })
+}
+
+/** Returns whether a proxy uses this status while the server behind it restarts. Those from 520 are Cloudflare's. */
+function isGatewayFailure(status: number): boolean {
+  return (status >= 502 && status <= 504) || (status >= 520 && status <= 530)
 }
 
 /** Reads `Retry-After`, which is seconds or a date. Returns undefined unless it is in the future. */

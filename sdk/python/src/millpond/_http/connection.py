@@ -59,7 +59,7 @@ def is_worker_outage(error: MillpondError) -> bool:
 
 
 def retry_pause(error: MillpondError) -> float:
-    """Returns the time until a worker's next fetch or watch. A proxy's delay is capped, so the worker stays listed."""
+    """Returns the time until the next fetch, watch or poll. A proxy's delay is capped, so a worker stays listed."""
     asked = error.retry_after if error.code == "unexpected_response" else None
     return min(max(asked or 0, RETRY_INTERVAL), TRY_TIMEOUT)
 
@@ -140,13 +140,10 @@ class Connection:
                     error.effect = "unknown"
                 if not (retry and is_transient(error) and (idempotent or not uncertain)):
                     raise
-                asked = error.retry_after if error.status in (None, 429) else None
-                if asked and now() + asked >= deadline:
+                pause = _call_pause(error, delay, deadline - now())
+                if pause is None:
                     raise
-                pause = asked or delay
-                # A proxy can ask for most of the timeout, so the jitter is capped.
-                pause += min(pause, _RETRY_DELAY_MAX) * random.uniform(0, 0.5)
-                yield Sleep(min(pause, deadline - now()))
+                yield Sleep(pause)
                 if now() >= deadline:
                     raise
             delay = min(delay * 2, _RETRY_DELAY_MAX)
@@ -181,6 +178,20 @@ class Connection:
             raise self.attached.start() from None
         self.attached.confirm()
         return response
+
+
+def _call_pause(error: MillpondError, backoff: float, left: float) -> float | None:
+    """Returns the wait before a call's retry, or None if a rate limit outlasts the call."""
+    is_gateway_failure = error.code == "unexpected_response" and error.status != 429
+    asked = error.retry_after if is_gateway_failure or error.status in (None, 429) else None
+    pause = asked or backoff
+    if asked and asked >= left:
+        if not is_gateway_failure:
+            return None
+        # A gateway only estimates an outage, so the server may be back in time.
+        pause = max(left / 2, backoff)
+    # A proxy can ask for most of the timeout, so the jitter is capped.
+    return min(pause + min(pause, _RETRY_DELAY_MAX) * random.uniform(0, 0.5), left)
 
 
 def _parse(url: str) -> tuple[Transport, str]:

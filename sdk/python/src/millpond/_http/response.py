@@ -10,7 +10,9 @@ from .blocking import Response
 
 _SHOWN_LENGTH_MAX = 200
 # A proxy returns these while the server behind it restarts. Those from 520 are Cloudflare's.
-_GATEWAY_FAILURES = {502, 503, 504, 520, 521, 522, 523, 524}
+_GATEWAY_FAILURES = {502, 503, 504, *range(520, 531)}
+# A maintenance page can ask for an hour whatever the outage.
+_GATEWAY_DELAY_MAX = 60.0
 # A proxy's page can be JSON with status 200, so the routes of senders and workers must return one of these fields.
 _EXPECTED_FIELDS = [
     (re.compile(r"/jobQueues/[^/]+:(send|fetch|complete|fail|release|touch|report|step)$"), ("results", "jobs", "ids")),
@@ -69,7 +71,12 @@ def _proxy_error(response: Response) -> MillpondError:
     if status == 429:
         # A rate limiter refuses a request before it forwards it.
         return MillpondError(code, message, status=status, retryable=True, retry_after=_delay(response.retry_after))
-    return MillpondError(code, message, status=status, retryable=status in _GATEWAY_FAILURES, effect="unknown")
+    if status not in _GATEWAY_FAILURES:
+        return MillpondError(code, message, status=status, effect="unknown")
+    delay = _delay(response.retry_after)
+    retry_after = delay and min(delay, _GATEWAY_DELAY_MAX)
+    # Even "cannot connect" describes only the gateway's last try, and an earlier one may have reached the server.
+    return MillpondError(code, message, status=status, retryable=True, effect="unknown", retry_after=retry_after)
 
 
 def _delay(retry_after: str) -> float | None:

@@ -6,7 +6,7 @@ import re
 from .._client import Client
 from .._clock import now
 from .._errors import MillpondError, invalid_field
-from .._http.connection import RETRY_INTERVAL, is_outage, is_worker_outage
+from .._http.connection import RETRY_INTERVAL, is_outage, is_worker_outage, retry_pause
 from .._operation import Operation, Sleep
 from .._options import given
 from .._records import Wire
@@ -49,7 +49,7 @@ class Viewer:
             news = yield NextNews(self._client.connection, self._job, self._busy_until, end)
         except MillpondError as error:
             self._raise_unless_outage(error)
-            yield Sleep(min(self._retry_delay, end - now()))
+            yield Sleep(min(max(self._retry_delay, retry_pause(error)), end - now()))
             self._retry_delay = min(self._retry_delay * 2, _RETRY_DELAY_MAX)
             return []
         self._retry_delay = RETRY_INTERVAL
