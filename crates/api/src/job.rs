@@ -131,9 +131,17 @@ const AT_SEND: &[Field] = &[
         Duration(1, CENTURY),
         "How long it holds `dedup_key`. Default: until it finishes.",
     ),
+    declaration::DECLARED_OPTIONS,
 ];
 
+const SEND_ID: Field = optional(
+    "send_id",
+    Uuid,
+    "A UUID for this send. A repeat with the same `id` and `send_id` succeeds as the first request did.",
+);
+
 pub(crate) const JOB: Shape = Object(&[EDITABLE, AT_SEND, OPTIONS]);
+const REPEATABLE_JOB: Shape = Object(&[EDITABLE, AT_SEND, OPTIONS, &[SEND_ID]]);
 
 const QUEUE: &[Field] = &[
     optional("fair", Boolean, "Serves the groups of a standard queue in turn. An update cannot change it."),
@@ -174,7 +182,7 @@ pub const UPDATE_QUEUE: Shape = Object(&[OPTIONS, QUEUE, &[ANNOTATIONS, RESET]])
 
 /// `:send`.
 pub const SEND: Shape = Object(&[&[
-    required("jobs", List(&JOB, 1, JOBS_MAX), "The jobs."),
+    required("jobs", List(&REPEATABLE_JOB, 1, JOBS_MAX), "The jobs."),
     optional(
         "after",
         Uuid,
@@ -236,6 +244,7 @@ const FETCHING: &[Field] = &[
         Boolean,
         "Declares that the worker's watch will have no `cancellations_after`, so no job waits for its aborted handlers.",
     ),
+    optional("include_limit_delay", Boolean, "Returns `limit_delay` if a rate limit leaves the fetch empty."),
 ];
 
 /// `:fetch`.
@@ -250,6 +259,11 @@ const TARGET: &[Field] = &[
 const OWN_OUTPUT: Field = optional("output", OUTPUT, "This job's output.");
 const OUTPUT_ERROR: Field =
     optional("output_error", Text(1, 1_024), "Why the job's result could not be stored. Excludes `output`.");
+const NULL_OUTPUT: Field = optional(
+    "null_output",
+    Boolean,
+    "Marks the result as an explicit null. Excludes `output` and `output_error`.",
+);
 const OWN_DELAY: Field = optional("delay", Duration(0, CENTURY), "This job's delay.");
 const ABORT: Field =
     optional("abort", Boolean, "Aborts the handler despite a fence, because the caller is not its worker.");
@@ -267,7 +281,7 @@ const LAST_REPORT: Field =
     optional("report", Object(&[REPORTED]), "A last report, to store first. Needs `lease_generation`.");
 
 const TARGETS_WITH_OUTPUTS: Shape =
-    List(&Object(&[TARGET, &[OWN_OUTPUT, OUTPUT_ERROR, LAST_REPORT]]), 1, JOBS_MAX);
+    List(&Object(&[TARGET, &[OWN_OUTPUT, OUTPUT_ERROR, NULL_OUTPUT, LAST_REPORT]]), 1, JOBS_MAX);
 
 /// `:complete`.
 pub const COMPLETE: Shape = Object(&[&[
@@ -293,7 +307,10 @@ pub const FAIL: Shape = Object(&[&[
     required(
         "jobs",
         List(
-            &Object(&[TARGET, &[OWN_OUTPUT, OWN_DELAY, ABORT, FAILED_STEP, FAILED_STEPS, LAST_REPORT]]),
+            &Object(&[
+                TARGET,
+                &[OWN_OUTPUT, OWN_DELAY, ABORT, FAILED_STEP, FAILED_STEPS, limit::OUTAGE, LAST_REPORT],
+            ]),
             1,
             JOBS_MAX,
         ),
@@ -356,7 +373,7 @@ const STEP: Shape = Object(&[&[
     optional("cancel_all", Boolean, "Cancels the queued jobs of a standard queue, in the background."),
     optional(
         "complete",
-        Object(&[TARGET, &[optional("output", OUTPUT, "Its result."), OUTPUT_ERROR]]),
+        Object(&[TARGET, &[optional("output", OUTPUT, "Its result."), OUTPUT_ERROR, NULL_OUTPUT]]),
         "Completes an active job. With a fence, the request fails unless the job is in that attempt.",
     ),
 ]]);
@@ -417,7 +434,7 @@ const IN_FLOW: &[Field] = &[
 /// `jobs:flow`.
 pub const FLOW: Shape = Object(&[&[required(
     "jobs",
-    List(&Object(&[IN_FLOW, EDITABLE, AT_SEND, OPTIONS]), 1, JOBS_MAX),
+    List(&Object(&[IN_FLOW, EDITABLE, AT_SEND, OPTIONS, &[SEND_ID]]), 1, JOBS_MAX),
     "The jobs.",
 )]]);
 
@@ -429,7 +446,7 @@ pub const SUBSCRIBE: Shape = Object(&[&[EVENT]]);
 /// `jobs:publish`.
 pub const PUBLISH: Shape = Object(&[&[
     EVENT,
-    optional("job", JOB, "The job that each subscribed queue receives."),
+    optional("job", REPEATABLE_JOB, "The job that each subscribed queue receives."),
     optional(
         "id_seed",
         Uuid,

@@ -344,6 +344,7 @@ impl From<inner::JobOutcome> for JobOutcome {
             inner::JobOutcome::Fetched(jobs) => Self::Fetched(each(jobs)),
             inner::JobOutcome::Found(jobs, next) => Self::Found(each(jobs), next),
             inner::JobOutcome::Keys(own) => Self::Keys(own),
+            inner::JobOutcome::Limited(_) => Self::Fetched(Vec::new()),
             inner::JobOutcome::Queue(own) => Self::Queue(own),
             inner::JobOutcome::Queues(own) => Self::Queues(own),
             inner::JobOutcome::Redriven(own) => Self::Redriven(own),

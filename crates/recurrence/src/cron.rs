@@ -78,8 +78,8 @@ impl Pattern for Cron {
         self.every_hour
     }
 
-    fn moves_out_of_gap(&self) -> bool {
-        true
+    fn moves_out_of_gap(&self, length: i64) -> bool {
+        length >= crate::zone::HOUR
     }
 }
 

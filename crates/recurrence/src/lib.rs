@@ -17,7 +17,8 @@
 //! | Cron that matches all 24 hours | does not occur | occurs twice |
 //! | Other cron | occurs an hour later, unless the gap is shorter than an hour | occurs the first time |
 //! | `SECONDLY`, `MINUTELY`, or `HOURLY` with `INTERVAL` above 1 | does not occur | can occur twice |
-//! | Other rules | does not occur | occurs the first time |
+//! | Other `HOURLY` rules | does not occur | occurs the first time |
+//! | Daily and longer rules | occurs later by the length of the gap | occurs the first time |
 
 mod cron;
 mod limits;

@@ -4,7 +4,7 @@
 use std::ops::RangeInclusive;
 
 use crate::limits::{MAX_STEPS, TRANSITION_STEPS};
-use crate::zone::{HOUR, Segment, Zone};
+use crate::zone::{Segment, Zone};
 
 /// A set of local times.
 pub(crate) trait Pattern {
@@ -14,8 +14,8 @@ pub(crate) trait Pattern {
     /// Returns whether a local time occurs again after clocks move back.
     fn repeats_in_overlap(&self) -> bool;
 
-    /// Returns whether a local time in a skipped hour occurs after the gap instead.
-    fn moves_out_of_gap(&self) -> bool;
+    /// Returns whether a local time in a gap of this many seconds occurs after the gap instead.
+    fn moves_out_of_gap(&self, length: i64) -> bool;
 }
 
 /// The remaining work limit and the caches of one call, for one pattern and zone.
@@ -55,7 +55,7 @@ impl Search {
                 from = from.max(start - jump);
             }
             let regular = self.first_at_offset(pattern, from, to.min(end - 1), offset);
-            let moved = if jump >= HOUR && pattern.moves_out_of_gap() {
+            let moved = if jump > 0 && pattern.moves_out_of_gap(jump) {
                 self.first_at_offset(pattern, from, to.min(start + jump - 1), offset - jump)
             } else {
                 None

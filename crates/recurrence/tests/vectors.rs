@@ -9,6 +9,8 @@ struct Vector {
     time_zone: String,
     from: String,
     occurrences: Vec<String>,
+    /// Replaces them where pg-boss skips a time that daylight saving leaves out.
+    server_occurrences: Option<Vec<String>>,
 }
 
 fn at(text: &str) -> i64 {
@@ -23,7 +25,7 @@ fn both_searches_return_the_occurrences_of_every_vector() {
         let recurrence = Recurrence::parse(&vector.expression, &vector.time_zone).unwrap();
         let from = at(&vector.from);
         let mut previous = None;
-        for text in &vector.occurrences {
+        for text in vector.server_occurrences.as_ref().unwrap_or(&vector.occurrences) {
             let expected = at(text);
             assert_eq!(recurrence.next_after(previous.unwrap_or(from)), Some(expected), "{text} {vector:?}");
             assert_eq!(recurrence.latest_in(from, expected), Some(expected), "{text} {vector:?}");

@@ -152,8 +152,9 @@ requests! { [Job]
     declare_queues(declare: Declare) -> Vec<Declared> =
         JobCommand::Declare(Box::new(declare)), JobOutcome::Declared(results) => results;
     delete_schedule(queue: Box<str>, key: Box<str>) -> () = JobCommand::DeleteSchedule(queue, key), JobOutcome::Done => ();
-    fetch_jobs(queue: Box<str>, fetch: Fetch) -> Vec<JobView> =
-        JobCommand::Fetch(queue, fetch), JobOutcome::Fetched(jobs) => jobs;
+    fetch_jobs(queue: Box<str>, fetch: Fetch) -> (Vec<JobView>, Option<Span>) =
+        JobCommand::Fetch(queue, fetch),
+        JobOutcome::Fetched(jobs) => (jobs, None), JobOutcome::Limited(delay) => (Vec::new(), Some(delay));
     find_jobs(queue: Box<str>, find: Find) -> (Vec<JobView>, Option<Sequence>) =
         JobCommand::Find(queue, find), JobOutcome::Found(jobs, next) => (jobs, next);
     search_jobs(search: Search) -> Searched = JobCommand::Search(Box::new(search)), JobOutcome::Searched(page) => *page;

@@ -8,6 +8,261 @@ language sql volatile as $$
 $$;
 -- End of generated text.
 
+-- Generated from sql/functions/job_setting_set.sql
+-- Converts `declared_options` to the core's `SettingSet`, in which each setting has the bit at its position in this list.
+create or replace function job_setting_set(names jsonb) returns integer
+language plpgsql immutable as $$
+declare
+    settings pg_catalog.text[] := array['priority', 'retry_limit', 'retry_delay', 'retry_backoff', 'retry_delay_max', 'expire_in', 'retention',
+        'delete_after', 'heartbeat', 'dead_letter', 'retry_factor_permille', 'on_complete', 'rerun_lost', null, null, null, null, null, null, null,
+        'on_failure', 'on_failure_task', 'cost'];
+begin
+    if jsonb_typeof(names) <> 'array' or not names <@ to_jsonb(array_remove(settings, null)) then
+        raise exception using errcode = '22023',
+            message = format('option declared_options is %s: it has to be an array of the names of job options', left(names::text, 100));
+    end if;
+    return (select coalesce(bit_or(1 << (array_position(settings, n) - 1)), 0) from jsonb_array_elements_text(names) n);
+end $$;
+-- End of generated text.
+
+revoke all on function job_setting_set(jsonb) from public;
+select revoke_defaults('function job_setting_set(jsonb)');
+
+-- Generated from sql/functions/job_fields.sql
+-- The fields of a job, other than `data`.
+create or replace function job_fields() returns text[]
+language sql immutable as $$
+    select array['dead_letter', 'debounce', 'delay', 'delete_after', 'expire_in', 'group', 'heartbeat', 'id', 'priority', 'retention',
+                 'retry_backoff', 'retry_delay', 'retry_delay_max', 'retry_limit', 'singleton_key', 'start_at', 'throttle',
+                 'on_complete', 'rerun_lost', 'retry_factor_permille', 'dedup_key', 'dedup_window', 'trace_context',
+                 'debounce_delay', 'debounce_delay_max', 'on_failure', 'on_failure_task', 'cost', 'declared_options']
+$$;
+-- End of generated text.
+
+-- Generated from sql/functions/new_job.sql
+-- Converts a job with the HTTP API's field names to the core's `NewJob`. The caller has rejected unknown fields.
+create or replace function new_job(job jsonb, default_id uuid) returns jsonb
+language plpgsql volatile as $$
+declare
+    made pg_catalog.jsonb := '{}';
+    throttle bigint;
+    debounce bigint;
+begin
+    if job ->> 'id' !~ '^([0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}|[0-9a-fA-F]{32})$' then
+        raise exception using errcode = '22023', message = format('option id is %s: it has to be a UUID', left((job -> 'id')::text, 100));
+    end if;
+    if job - 'data' - 'id' <> '{}' then
+        throttle := job_millis(job, 'throttle', 1, 3155760000);
+        if throttle % 1000 <> 0 then
+            raise exception using errcode = '22023', message = format('option throttle is %s: it has to be whole seconds', job -> 'throttle');
+        elsif option_boolean(job, 'debounce') and throttle is null then
+            raise exception using errcode = '22023', message = 'option debounce requires option throttle';
+        elsif job ->> 'dedup_window' is not null and job ->> 'dedup_key' is null then
+            raise exception using errcode = '22023', message = 'option dedup_window requires option dedup_key';
+        end if;
+        if job ->> 'debounce_delay' is not null then
+            debounce := job_millis(job, 'debounce_delay', 0, 3155760000);
+            if job ->> 'singleton_key' is null then
+                raise exception using errcode = '22023', message = 'option debounce_delay requires option singleton_key';
+            elsif coalesce(job ->> 'delay', job ->> 'start_at', job ->> 'throttle', job ->> 'dedup_key') is not null then
+                raise exception using errcode = '22023',
+                    message = 'option debounce_delay cannot be combined with delay, start_at, throttle or dedup_key';
+            end if;
+        elsif job ->> 'debounce_delay_max' is not null then
+            raise exception using errcode = '22023', message = 'option debounce_delay_max requires option debounce_delay';
+        end if;
+        made := jsonb_strip_nulls(jsonb_build_object(
+            'priority', option_integer(job, 'priority', -2147483648, 2147483647),
+            'has_zero_priority', case when job ->> 'priority' = '0' then true end,
+            'start', case when job ?| array['delay', 'start_at'] then job_start(job) end,
+            'key', job_text(job -> 'singleton_key', 'option singleton_key', 1024),
+            'throttle', throttle,
+            'dedup_key', case when job ? 'dedup_key' then job_text(job -> 'dedup_key', 'option dedup_key', 1024) end,
+            'dedup_window', case when job ? 'dedup_window' then job_millis(job, 'dedup_window', 1, 3155760000) end,
+            'trace_context', case when job -> 'trace_context' <> 'null' then job_trace_context(job -> 'trace_context') end,
+            'debounce', option_boolean(job, 'debounce'),
+            'debounce_delay', debounce,
+            'debounce_delay_max', case when debounce is not null then job_millis(job, 'debounce_delay_max', debounce / 1000.0, 3155760000) end,
+            'declared_options', case when job -> 'declared_options' <> 'null' then job_setting_set(job -> 'declared_options') end,
+            'group', case when job -> 'group' <> 'null' then job_group(job -> 'group') end))
+            || jsonb_build_object('options', job_options(job));
+    end if;
+    return made || jsonb_build_object('id', coalesce((job ->> 'id')::uuid, default_id), 'data', job_payload(job -> 'data', 'data', 4194304));
+end $$;
+-- End of generated text.
+
+-- Generated from sql/functions/settle_job.sql
+-- Applies an action to one attempt of a job, with the checks of `settle`. Returns false if that attempt is not active.
+create or replace function settle_job(queue text, id uuid, action text, output jsonb, options jsonb) returns boolean
+language plpgsql volatile as $$
+declare
+    target integer := environment_number(options ->> 'environment');
+    fence bigint := option_integer(options, 'lease_generation', 0, 9223372036854775807);
+    retry_count bigint := option_integer(options, 'retry_count', 0, 2147483647);
+    delay bigint := case when options ? 'delay' then job_millis(options, 'delay', 0, 3155760000) end;
+    confirmed boolean := option_boolean(options, 'confirmed');
+    null_output boolean := coalesce(option_boolean(options, 'null_output'), false);
+    written pg_catalog.text := job_payload(output, 'output', 1048576);
+    found_queue pg_catalog.record := job_queue(target, queue, 'queue');
+    wanted bigint := job_delivery(target, found_queue.number, id);
+    has_one_snapshot boolean := current_setting('transaction_isolation') in ('repeatable read', 'serializable');
+    seen_at bigint := case when has_one_snapshot then (extract(epoch from transaction_timestamp()) * 1000)::bigint else now_millis() end;
+    held pg_catalog.record;
+    command pg_catalog.jsonb;
+begin
+    if fence is null and retry_count is null then
+        raise exception using errcode = '22023', message = 'option lease_generation or retry_count is required';
+    elsif delay is not null and action <> 'fail' then
+        raise exception using errcode = '22023', message = 'options delay and terminal cannot be combined';
+    elsif null_output and written is not null then
+        raise exception using errcode = '22023', message = 'option null_output cannot be combined with an output';
+    end if;
+    select d.state, d.lease_generation, d.delivery_count - 1 as retries, d.due_at, h.leases_void_below into held
+        from delivery d cross join lateral (select n.leases_void_below from head n where n.environment = d.environment
+            order by n.commit_seq desc limit 1) h
+        where d.environment = target and d.sequence = wanted;
+    if not found or held.state <> 2 or held.lease_generation < fence or held.retries < retry_count then
+        if has_one_snapshot then
+            raise exception using errcode = 'MP011', message = format('this transaction does not see that attempt of job %s', id),
+                hint = 'Its snapshot may be older than the lease: begin the transaction after fetching the job.';
+        end if;
+        return false;
+    elsif held.lease_generation > fence or held.retries > retry_count or held.lease_generation < held.leases_void_below
+        or held.due_at <= seen_at then
+        return false;
+    end if;
+    command := jsonb_build_object('settle', jsonb_build_array(queue, jsonb_build_object('action', action, 'output', written,
+        'jobs', jsonb_build_array(jsonb_build_object('id', id, 'generation', held.lease_generation, 'delay', delay,
+            'null_output', null_output)))));
+    -- A heartbeat does not end the lease, so it claims nothing.
+    if action = 'touch' then
+        perform from settlement s where s.environment = target and s.delivery = wanted and s.generation = held.lease_generation;
+        if found then
+            return false;
+        end if;
+        perform put_job_command(target, command);
+        return true;
+    elsif not found_queue.settled_by_sql and has_one_snapshot and confirmed is not null then
+        -- The snapshot can be older than the mark. The server claims only the leases that it ends after the mark, so the
+        -- caller has to confirm that this one has outlived it.
+        if not confirmed then
+            return false;
+        end if;
+    elsif not found_queue.settled_by_sql then
+        raise exception using errcode = 'MP012', message = format('leases of %s may not be ended by SQL', queue),
+            hint = format('Fetch with settled_by_sql, or run select %I.allow_sql_settle(%L) during setup.', @name@, queue);
+    end if;
+    insert into settlement (environment, delivery, generation, owner) values (target, wanted, held.lease_generation, false)
+        on conflict do nothing;
+    if not found then
+        return false;
+    end if;
+    -- The lease may have ended, and its key may have been removed, since it was read.
+    perform from (select t.state, t.lease_generation from delivery t where t.environment = target and t.sequence = wanted offset 0) d
+        where d.state = 2 and d.lease_generation = held.lease_generation;
+    if not found then
+        -- The caller may still commit, and no command would remove this key.
+        delete from settlement s where s.environment = target and s.delivery = wanted and s.generation = held.lease_generation;
+        return false;
+    end if;
+    perform put_job_command(target, command, delivery => wanted, generation => held.lease_generation);
+    return true;
+end $$;
+-- End of generated text.
+
+-- Generated from sql/functions/complete_job.sql
+create or replace function complete_job(queue text, id uuid, output jsonb default null, options jsonb default '{}') returns boolean
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+begin
+    perform check_options(options, array['confirmed', 'environment', 'lease_generation', 'null_output', 'retry_count']);
+    return settle_job(queue, id, 'complete', output, options);
+end $$;
+comment on function complete_job(text, uuid, jsonb, jsonb) is
+'Completes an active job when this transaction commits. Returns false if the attempt is not active: roll back then. options: environment, confirmed, null_output, and lease_generation or retry_count.';
+-- End of generated text.
+
+-- Generated from sql/functions/settle.sql
+-- Ends a lease: the part that complete and fail share.
+create or replace function settle(message_id text, lease_generation bigint, kind smallint, output jsonb, delay bigint, options jsonb) returns void
+language plpgsql volatile as $$
+#variable_conflict use_column
+declare
+    own pg_catalog.xid8 := pg_current_xact_id();
+    target integer;
+    part pg_catalog.record;
+    wanted bigint;
+    held pg_catalog.record;
+    is_held boolean;
+    has_one_snapshot boolean := current_setting('transaction_isolation') in ('repeatable read', 'serializable');
+    seen_at bigint := case when has_one_snapshot then (extract(epoch from transaction_timestamp()) * 1000)::bigint else now_millis() end;
+    number bigint;
+begin
+    target := environment_number(options ->> 'environment');
+    part := read_message_id(message_id);
+    if settle.lease_generation is null then
+        raise exception using errcode = '22023', message = 'lease_generation is null: it has to be the generation of a lease';
+    end if;
+    wanted := coalesce(option_integer(options, 'delivery', 0, 9223372036854775807), part.sequence);
+    if octet_length(output::text) > 65536 then
+        raise exception using errcode = '22023', message = format('output has %s bytes: at most 65536', octet_length(output::text));
+    end if;
+    select d.state, d.lease_generation, d.due_at, d.nonce, d.sent_at, coalesce(d.message, d.sequence) as message,
+           coalesce(g.name, q.name) as queue, coalesce(g.settled_by_sql, q.settled_by_sql) as allowed,
+           coalesce(g.deleted, q.deleted) as deleted, h.leases_void_below
+        into held
+        from delivery d cross join lateral (select n.leases_void_below from head n where n.environment = d.environment
+            order by n.commit_seq desc limit 1) h
+        join queue q on q.environment = d.environment and q.number = d.queue
+        left join queue g on q.role = 4 and g.environment = d.environment and g.number = q.parent
+        where d.environment = target and d.sequence = wanted;
+    -- One snapshot sees no heartbeat that came after it. It can tell that a lease was over when it began; from then on the key decides.
+    is_held := found and held.state = 2 and held.message = part.sequence and held.nonce = part.nonce
+        and held.sent_at = part.sent_at and held.lease_generation = settle.lease_generation
+        and held.lease_generation >= held.leases_void_below and held.due_at > seen_at and not held.deleted;
+    if not is_held then
+        if has_one_snapshot and (held.lease_generation is null or held.lease_generation < settle.lease_generation or held.state <> 2) then
+            raise exception using errcode = 'MP011', message = format(
+                'this transaction does not see lease %s of %s', settle.lease_generation, message_id),
+                hint = 'Its snapshot may be older than the lease: begin the transaction after taking the message.';
+        end if;
+        raise exception using errcode = 'MP010', message = format('lease %s of %s is not held any more', settle.lease_generation, message_id);
+    end if;
+    -- As in settle_job, a caller can confirm a mark that is newer than its snapshot.
+    if not held.allowed and not (has_one_snapshot and option_boolean(options, 'confirmed') is true) then
+        raise exception using errcode = 'MP012', message = format('leases of %s may not be ended by SQL', held.queue),
+            hint = format('Once, ahead: select %I.allow_sql_settle(%L). It takes effect when the server has taken it in.', @name@, held.queue);
+    end if;
+    -- Who inserts the key first ends the lease. The server does the same before it gives one up, and waits for nobody.
+    insert into settlement (environment, delivery, generation, owner) values (target, wanted, settle.lease_generation, false)
+        on conflict do nothing;
+    if not found then
+        raise exception using errcode = 'MP010', message = format('lease %s of %s is not held any more', settle.lease_generation, message_id);
+    end if;
+    -- Once more: the lease may have ended between, and its key may have been removed since.
+    perform from (select t.state, t.lease_generation from delivery t where t.environment = target and t.sequence = wanted offset 0) d
+        where d.state = 2 and d.lease_generation = settle.lease_generation;
+    if not found then
+        raise exception using errcode = 'MP010', message = format('lease %s of %s is not held any more', settle.lease_generation, message_id);
+    end if;
+    number := nextval('external_sequence');
+    insert into intake (id, environment, transaction, kind, sequence, sent_at, nonce, delivery, generation, output, delay)
+    values (number, target, own, kind, part.sequence, part.sent_at, part.nonce, wanted, settle.lease_generation, output::text, delay);
+    perform wake();
+end $$;
+-- End of generated text.
+
+-- Generated from sql/functions/complete.sql
+create or replace function complete(message_id text, lease_generation bigint, output jsonb default null, options jsonb default '{}') returns void
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+begin
+    perform check_options(options, array['confirmed', 'delivery', 'environment']);
+    perform settle(message_id, lease_generation, 1::smallint, output, null, options);
+end $$;
+comment on function complete(text, bigint, jsonb, jsonb) is
+'Ends a lease because the work is done, together with what this transaction writes: both are committed, or neither. Raises MP010 if the lease is not held any more, so that the writes are rolled back; under repeatable read and serializable 40001 if it was lost after the snapshot was taken. While this transaction is open its lease is not taken away, even after its end; the server does not wait for it.
+The queue has to be allowed ahead by allow_sql_settle. options: environment; confirmed; delivery (of a group''s lease).';
+-- End of generated text.
+
 -- Generated from sql/functions/schema_version.sql
 -- Returns the number of the last migration. A schema-only copy keeps this, but not the rows of `migration`.
 create or replace function schema_version() returns integer

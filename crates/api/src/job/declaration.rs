@@ -2,7 +2,7 @@
 
 use super::{JOBS_MAX, OPTIONS, POLICY, PRIORITY, QUEUE, limit};
 use crate::shape::Shape::{self, Boolean, List, Map, Object, QueueId, Uuid, Word};
-use crate::shape::{optional, required};
+use crate::shape::{Field, optional, required};
 
 /// The settings that an operator can override.
 pub const RESETTABLE: &[&str] = &[
@@ -31,6 +31,32 @@ pub const RESETTABLE: &[&str] = &[
     "circuit_breaker",
     "warning_size",
 ];
+
+/// The settings that a job can have.
+const OF_JOBS: &[&str] = &[
+    "priority",
+    "retry_limit",
+    "retry_delay",
+    "retry_backoff",
+    "retry_delay_max",
+    "expire_in",
+    "retention",
+    "delete_after",
+    "heartbeat",
+    "dead_letter",
+    "retry_factor_permille",
+    "on_complete",
+    "on_failure",
+    "on_failure_task",
+    "rerun_lost",
+    "cost",
+];
+
+pub(super) const DECLARED_OPTIONS: Field = optional(
+    "declared_options",
+    List(&Word(OF_JOBS), 0, OF_JOBS.len()),
+    "The options that come from the task's declaration. A manual retry or a redrive updates them, and keeps the others.",
+);
 
 /// The most tasks in all the queues of one declaration. The server keeps each in memory.
 pub const TASKS_MAX: usize = 100_000;

@@ -66,6 +66,12 @@ pub(super) const CIRCUIT_BREAKER: Field = clearable(
     "Holds jobs during an outage, without using their retries. Null or false clears it.",
 );
 
+pub(super) const OUTAGE: Field = optional(
+    "outage",
+    Boolean,
+    "Whether the error means an outage. Default: a circuit breaker compares it with those of other jobs.",
+);
+
 /// `:closeBreaker`.
 pub const CLOSE_BREAKER: Shape =
     Object(&[&[optional("group_id", NAME, "Closes only this group's breaker. Default: all.")]]);

@@ -87,6 +87,7 @@ pub const REDRIVE: Shape = Object(&[
             Boolean,
             "As in pg-boss, lets each failed job go on blocking its FIFO key, and accepts an empty `data`.",
         ),
+        optional("reset_options", Boolean, "Drops the options that were given when a task's job was sent."),
         optional("validate_only", Boolean, "Reports the result without changing anything."),
     ],
 ]);

@@ -1,6 +1,6 @@
 //! The request bodies for steps and signals.
 
-use super::{BODY_BYTES_MAX, CENTURY, COUNT_MAX, NAME, OUTPUT};
+use super::{BODY_BYTES_MAX, CENTURY, COUNT_MAX, NAME, OUTPUT, limit};
 use crate::shape::Shape::{
     self, Boolean, Duration, Generation, Integer, Json, List, Object, Text, Uuid, Word,
 };
@@ -45,6 +45,7 @@ const STEP: Shape = Object(&[&[
         Json(BODY_BYTES_MAX),
         "What a run threw. Excludes `result`, and is refused above 1 MiB.",
     ),
+    limit::OUTAGE,
     optional("tries", Integer(1, COUNT_MAX), "The number of the try that threw `error`. Default: 1."),
     optional("final", Boolean, "Keeps the failure from ever being superseded. Needs `error`."),
     optional(

@@ -1,7 +1,7 @@
 //! The chunks of a report, and the request body with which viewers follow jobs.
 
 use super::{BODY_BYTES_MAX, COUNT_MAX, JOBS_MAX};
-use crate::shape::Shape::{self, Duration, Integer, Json, List, Object, QueueId, Text, Uuid};
+use crate::shape::Shape::{self, Boolean, Duration, Integer, Json, List, Object, QueueId, Text, Uuid};
 use crate::shape::{Field, clearable, optional, required};
 
 const STEP: Shape = Object(&[&[
@@ -15,6 +15,7 @@ const CHUNK: Shape = Object(&[&[
     optional("step", STEP, "The step whose function emitted it."),
     optional("after", Integer(0, COUNT_MAX), "Outside a step, the greatest `order` received. Default: 0."),
     optional("dropped", Integer(1, COUNT_MAX), "Instead of `data`: how many the worker dropped here."),
+    optional("discard", Boolean, "Instead of `data`: discards the chunks of this try of `step`."),
 ]]);
 
 pub(super) const CHUNKS: Field =

@@ -60,6 +60,9 @@ pub struct JobChild {
     /// Why its output was not kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_error: Option<String>,
+    /// `true` if its result is an explicit null. It then has no `output`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub null_output: Option<bool>,
     /// `true` if the call did not create it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub existing: Option<bool>,

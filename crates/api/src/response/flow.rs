@@ -111,4 +111,7 @@ pub struct RelatedJob {
     /// Why its result could not be stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_error: Option<String>,
+    /// `true` if its result is an explicit null. It then has no `output`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub null_output: Option<bool>,
 }

@@ -50,6 +50,9 @@ pub struct Job {
     /// The fence of an active job's lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_generation: Option<Generation>,
+    /// `true` in a fetch if this run continues an attempt, as after a suspension.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resumed: Option<bool>,
     /// The batch of which it is a member or the final job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch_id: Option<Uuid>,
@@ -123,6 +126,9 @@ pub struct Job {
     /// Why its result could not be stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_error: Option<String>,
+    /// `true` if its result is an explicit null. It then has no `output`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub null_output: Option<bool>,
     /// The job that ended, for a dead letter or a notification.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<JobSource>,
@@ -179,6 +185,9 @@ pub struct FetchedJob {
     /// The fence of an active job's lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_generation: Option<Generation>,
+    /// `true` in a fetch if this run continues an attempt, as after a suspension.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resumed: Option<bool>,
     /// The batch of which it is a member or the final job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch_id: Option<Uuid>,
@@ -218,6 +227,9 @@ pub struct JobsFetched {
     /// The jobs that were completed, if the fetch has `complete`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub completed_ids: Option<Vec<Uuid>>,
+    /// With `include_limit_delay`, the least time until a rate limit admits a ready job. Absent if none waits for one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit_delay: Option<Span>,
 }
 
 /// The queue and ID of a job.
@@ -252,6 +264,12 @@ pub struct JobSource {
     /// Why its result could not be stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_error: Option<String>,
+    /// `true` if its result is an explicit null. It then has no `output`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub null_output: Option<bool>,
+    /// `true` in a copy for `on_failure` whose steps have the parsed input of that job as `source_input`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub has_input: Option<bool>,
 }
 
 /// A line of a job's log.

@@ -74,6 +74,9 @@ pub struct JobStepList {
     /// The job's parsed input, on the first page.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub input: Option<Json>,
+    /// In a copy for `on_failure`, that of the job that failed.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub source_input: Option<Json>,
     /// How long a worker waits for slow branches before it suspends the job, on the first page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub linger: Option<Span>,

@@ -111,6 +111,9 @@ pub struct JobEvent {
     /// `result`: why its worker could not store the result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_error: Option<String>,
+    /// `result`: `true` if it is an explicit null. It then has no `output`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub null_output: Option<bool>,
 }
 
 impl JobEvent {
@@ -137,6 +140,7 @@ impl JobEvent {
             reason: None,
             output: None,
             output_error: None,
+            null_output: None,
         }
     }
 }

@@ -113,6 +113,9 @@ pub struct JobRedrive {
     /// The maximum number of jobs to move, oldest first. Range: 1 to 100,000. Default: 1,000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u32>,
+    /// Drops the options that were given when a task's job was sent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reset_options: bool,
     /// Reports the result without changing anything.
     pub validate_only: bool,
 }

@@ -132,8 +132,9 @@ impl Pattern for Periods {
         self.repeats_in_overlap
     }
 
-    fn moves_out_of_gap(&self) -> bool {
-        false
+    /// Follows RFC 5545 with its erratum 4271. A shorter period has its next occurrence in the same night anyway.
+    fn moves_out_of_gap(&self, _length: i64) -> bool {
+        matches!(self.anchor, Anchor::Local(_))
     }
 }
 

@@ -117,6 +117,10 @@ impl Transaction<'_> {
                 if old.is_none() {
                     row.cover(job.delivery.entered);
                 }
+                let final_job = row.final_job;
+                if from == Some(JobState::Active) && to != Some(JobState::Completed) {
+                    self.follow_end(job.name(), final_job);
+                }
             }
             _ => {}
         }

@@ -1,6 +1,6 @@
 //! Circuit breakers, which hold a queue or one of its groups while its jobs keep failing with the same error.
 //!
-//! Invariant: while a breaker is open, no job that it covers uses a retry.
+//! Invariant: while a breaker is open, no job that it covers uses a retry, unless its worker says that its failure is no outage.
 //!
 //! The state is in the queue's row, and changes in the commit that settles or leases a job. Probes, expiry and the end of
 //! a recovery follow from the time, so [`Task::Breakers`] only has to wake the waiting workers.

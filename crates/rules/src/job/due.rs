@@ -206,13 +206,17 @@ impl Transaction<'_> {
         // A plain message is adopted first, and expires as a job.
         let Some(delivery) = self.delivery(sequence)?.filter(has_expired) else { return Ok(()) };
         let Some(job) = self.job_of(delivery) else { return Ok(()) };
-        if job.is_blocked() && self.keep_for_parents(&job)? || self.keep_for_dependents(&job)? {
+        if job.is_blocked() && self.keep_for_parents(&job)?
+            || self.keep_for_key(&job)?
+            || self.keep_for_dependents(&job)?
+        {
             return Ok(());
         }
         if job.state().is_queued() {
             self.tally(job.queue.queue, Tally::Expired(job.delivery.message_id()));
             return self.end(&job, End::Expired).map(drop);
         }
+        self.warn_if_key_is_freed(&job);
         self.end(&job, End::Deleted).map(drop)
     }
 

@@ -77,7 +77,7 @@ impl Transaction<'_> {
             let ahead = PREFETCH.max(most).max(seen);
             let Some(candidate) = advance(self, ahead)? else { break };
             seen += 1;
-            match self.lease_or_probe(queue, candidate, fetch, &mut why, &mut probed) {
+            match self.lease_in_lane(queue, candidate, fetch, &mut why, &mut probed) {
                 Ok(Some(job)) => {
                     bytes += job.size_bytes();
                     output_bytes += if fetch.outputs || job.is_handling_failure() {
@@ -104,6 +104,22 @@ impl Transaction<'_> {
             transaction.view(job, fetch.outputs)
         })?;
         Ok((views, why))
+    }
+
+    /// Leases a candidate, or a job of its lane if it only waits for a remnant.
+    fn lease_in_lane(
+        &mut self,
+        queue: &Arc<JobQueueRow>,
+        candidate: JobRef,
+        fetch: &Fetch,
+        why: &mut Option<JobWhy>,
+        probed: &mut ProbedScopes,
+    ) -> Step<Option<Job>> {
+        if let Some(job) = self.lease_or_probe(queue, candidate, fetch, why, probed)? {
+            return Ok(Some(job));
+        }
+        let next = self.overtaking(queue, candidate)?;
+        next.map_or(Ok(None), |next| self.lease_or_probe(queue, next, fetch, why, probed))
     }
 
     /// Advances the walk whose next job comes first. It rereads the index each time, because leasing the head
@@ -146,6 +162,7 @@ impl Transaction<'_> {
             self.prefetch_save(&job, &active);
             self.prefetch_group_rate(&job);
             self.prefetch_gate(&job);
+            _ = self.awaits_remnant(&job);
             let Some(lane) = job.lane().filter(|_| !job.is_fifo()) else { continue };
             for follower in self.refs(&lane, Some(job.place()), per_lane).unwrap_or_default() {
                 _ = self.load(queue, follower);
@@ -160,7 +177,10 @@ impl Transaction<'_> {
         fetch: &Fetch,
         why: &mut Option<JobWhy>,
     ) -> Step<Option<Job>> {
-        let Some(job) = self.load(queue, candidate)?.filter(|job| !self.has_expired(job)) else {
+        let is_current = |transaction: &Self, job: &Job| {
+            !transaction.has_expired(job) && !transaction.awaits_retention_check(job)
+        };
+        let Some(job) = self.load(queue, candidate)?.filter(|job| is_current(self, job)) else {
             return Ok(None);
         };
         if job.awaits_cancellation() {
@@ -175,6 +195,10 @@ impl Transaction<'_> {
             if why.is_none() {
                 *why = Some(self.why_behind(&job)?);
             }
+            return Ok(None);
+        }
+        if self.awaits_remnant(&job)? {
+            *why = why.take().or_else(|| self.core.jobs.remnants.why(job.name()));
             return Ok(None);
         }
         let places = &self.core.jobs.places;
@@ -221,6 +245,7 @@ impl Transaction<'_> {
 
     fn leased(&self, job: &Job, fetch: &Fetch) -> Job {
         let mut leased = job.clone();
+        leased.is_resumed = job.row.resumption.is_some();
         leased.catch_up();
         leased.forget_suspension(self.now);
         leased.end_resumption();
@@ -229,7 +254,8 @@ impl Transaction<'_> {
         if leased.row.settings.heartbeat.is_some() {
             leased.edit().grace = fetch.grace;
         }
-        if job.row.outage_graces > 0 || job.row.snoozed {
+        if job.row.outage_graces > 0 || job.row.snoozed || job.row.waits_for_key {
+            leased.edit().waits_for_key = false;
             leased.edit().outage_graces = 0;
             leased.edit().snoozed = false;
         }

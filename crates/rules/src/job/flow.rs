@@ -79,28 +79,30 @@ impl Core {
     }
 }
 
-impl Job {
-    /// Returns the name by which dependencies refer to it.
-    fn node(&self) -> (QueueNumber, JobId) {
-        (self.queue.queue, self.row.id)
-    }
-}
-
 impl Transaction<'_> {
     pub(crate) fn send_flow(&mut self, jobs: &[FlowJob]) -> Step<JobOutcome> {
-        let drafted = self.admit_flow(jobs)?;
-        if let Some((id, refusal)) =
-            drafted.iter().find_map(|(job, _, refusal)| Some((job.row.id, (*refusal)?)))
+        if jobs.iter().any(|flow| flow.job.send_id.is_some()) && jobs.iter().any(|flow| flow.job.id.is_none())
         {
-            return Err(Stop::Rejected(Rejection::JobConflict(id, refusal)));
+            let limit = "an ID for each job, because send_id is set";
+            return Err(Rejection::out_of_range("id", "missing", limit).into());
         }
-        self.check_quotas()?;
+        let drafted = self.admit_flow(jobs)?;
+        // Some jobs of the first request may have been cleaned up since.
+        let earlier =
+            self.each(&drafted, |transaction, (job, _, refusal)| transaction.sent_before(job, *refusal))?;
+        let earlier = earlier.into_iter().flatten().next();
+        let conflict = drafted.iter().find_map(|(job, _, refusal)| Some((job.row.id, (*refusal)?)));
+        match (&earlier, conflict) {
+            (Some(_), _) => self.discard_writes(),
+            (None, Some((id, refusal))) => return Err(Stop::Rejected(Rejection::JobConflict(id, refusal))),
+            (None, None) => self.check_quotas()?,
+        }
         let sent = |(flow, (job, ..)): (&FlowJob, &Drafted)| SentJob {
             queue: flow.queue.clone(),
             id: job.row.id,
             refusal: None,
             skipped: false,
-            flow: job.row.flow.as_ref().map(|flow| flow.id),
+            flow: earlier.as_ref().unwrap_or(job).row.flow.as_ref().map(|flow| flow.id),
         };
         Ok(JobOutcome::Sent(jobs.iter().zip(&drafted).map(sent).collect()))
     }
@@ -129,7 +131,7 @@ impl Transaction<'_> {
         if drafted.iter().all(|(.., refusal)| refusal.is_none()) {
             for (flow, (child, ..)) in jobs.iter().zip(&drafted) {
                 for (parent, ..) in flow.parents.iter().filter_map(|position| drafted.get(*position)) {
-                    self.link(parent.node(), child.node(), true);
+                    self.link(parent.name(), child.name(), true);
                 }
             }
         }
@@ -161,7 +163,7 @@ impl Transaction<'_> {
 
     /// Returns the parents or children that are stored.
     fn relatives(&mut self, job: &Job, relation: Relation) -> Step<Vec<Job>> {
-        let edges = self.edges(job.node(), relation)?;
+        let edges = self.edges(job.name(), relation)?;
         self.stored(edges)
     }
 
@@ -169,7 +171,7 @@ impl Transaction<'_> {
     pub(super) fn blocks_a_child(&mut self, job: &Job) -> Step<bool> {
         // A dead letter that holds the place of a deleted parent has children, but is not `blocking`.
         let limit = if job.row.in_flow { CHILDREN_CHECKED } else { 0 };
-        let edges = self.first_edges(job.node(), Relation::Children, limit)?;
+        let edges = self.first_edges(job.name(), Relation::Children, limit)?;
         let waits = |child: &Job| child.is_blocked() && child.counts(job) || planted!(BlockerWithoutChild);
         Ok(self.stored(edges)?.iter().any(waits))
     }
@@ -188,9 +190,9 @@ impl Transaction<'_> {
 
     /// Removes one side of a job's dependencies, or transfers it to `heir`.
     fn relink(&mut self, job: &Job, relation: Relation, heir: Option<&Job>) -> Step<()> {
-        for other in self.edges(job.node(), relation)? {
-            let heir = heir.filter(|_| self.core.jobs.is_job_queue(other.0)).map(|heir| (heir.node(), true));
-            for (own, present) in [(job.node(), false)].into_iter().chain(heir) {
+        for other in self.edges(job.name(), relation)? {
+            let heir = heir.filter(|_| self.core.jobs.is_job_queue(other.0)).map(|heir| (heir.name(), true));
+            for (own, present) in [(job.name(), false)].into_iter().chain(heir) {
                 match relation {
                     Relation::Children => self.link(own, other, present),
                     Relation::Parents => self.link(other, own, present),
@@ -205,7 +207,7 @@ impl Transaction<'_> {
         heir.edit().flow = job.row.flow.clone();
         heir.edit().ended_before = job.row.ended_before;
         if job.row.in_flow {
-            let blocking = !self.edges(job.node(), Relation::Children)?.is_empty();
+            let blocking = !self.edges(job.name(), Relation::Children)?.is_empty();
             let row = heir.edit();
             row.in_flow = true;
             row.blocking = blocking;
@@ -272,7 +274,7 @@ impl Transaction<'_> {
         self.keep_blocked(child, until.max(self.now))
     }
 
-    fn keep_blocked(&mut self, job: &Job, until: Timestamp) -> Step<()> {
+    pub(super) fn keep_blocked(&mut self, job: &Job, until: Timestamp) -> Step<()> {
         let mut next = job.clone();
         next.edit().keep_until = self.core.jump.keep_until(until);
         next.enqueue(self.now);

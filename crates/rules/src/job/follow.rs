@@ -79,6 +79,8 @@ pub enum JobEvent {
         output: Option<Arc<str>>,
         /// Why its worker could not store that.
         output_error: Option<Box<str>>,
+        /// Whether its result is an explicit null.
+        null_output: bool,
     },
     /// Its state, while it is unfinished.
     State {

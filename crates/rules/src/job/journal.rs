@@ -68,6 +68,8 @@ pub struct StepPage {
     pub next: Option<u32>,
     /// The job's parsed input as JSON, on the first page.
     pub input: Option<Arc<str>>,
+    /// In a failure handler, that of the job that failed.
+    pub source_input: Option<Arc<str>>,
     /// [`Journal::linger`], on the first page.
     pub linger: Option<Span>,
 }
@@ -239,7 +241,10 @@ impl Transaction<'_> {
         let head = job.row.journal.as_deref().filter(|_| from == 0);
         let input_bytes = head.map_or(0, |journal| journal.input_bytes);
         let input = self.journal_text(job, &Place::own(job).input(), input_bytes);
-        let (mut page, mut bytes, mut next) = (Vec::new(), input_bytes as usize, None);
+        let source_bytes =
+            job.row.source.as_ref().filter(|_| from == 0).map_or(0, |source| source.input_bytes());
+        let source_input = self.journal_text(job, &Place::source(job).input(), source_bytes);
+        let (mut page, mut bytes, mut next) = (Vec::new(), (input_bytes + source_bytes) as usize, None);
         let listed = self.steps_from(job, from)?;
         if listed.len() < (from..job.journal_length()).len() {
             return Err(self.reject_damaged(job));
@@ -254,6 +259,6 @@ impl Transaction<'_> {
         }
         let steps = self.each(page, |transaction, step| transaction.with_result(job, step))?;
         let linger = head.and_then(|journal| journal.linger);
-        Ok(StepPage { steps, next, input: input?, linger })
+        Ok(StepPage { steps, next, input: input?, source_input: source_input?, linger })
     }
 }

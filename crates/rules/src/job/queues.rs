@@ -335,7 +335,10 @@ impl Core {
             JobWhy::FilteredOut | JobWhy::WorkersOutdated(_) => queue.why == Why::Delivering,
             JobWhy::GroupRateLimited(..) => true,
             JobWhy::KeySuspended(..) => queue.counters.delayed > 0,
-            JobWhy::Stopping(..) => self.jobs.places.in_queue(number).any(|place| place.why() == **why),
+            JobWhy::Stopping(..) => {
+                self.jobs.places.in_queue(number).any(|place| place.why() == **why)
+                    || self.jobs.remnants.explains(why)
+            }
             _ => queue.counters.leased > 0,
         };
         self.jobs.held_back.get(&number).filter(still_holds).cloned()

@@ -2,8 +2,11 @@
 
 pub(super) mod debounce;
 pub(super) mod dedup;
+mod sharing;
+mod throttle;
 pub(crate) mod update;
 
+use std::collections::BTreeSet;
 use std::ops::Bound::Included;
 use std::sync::Arc;
 
@@ -133,9 +136,13 @@ impl Transaction<'_> {
         &mut self,
         jobs: impl Iterator<Item = (&'j Arc<JobQueueRow>, &'j NewJob)>,
     ) -> Step<JobOutcome> {
+        let mut repeated = BTreeSet::new();
         let sent = self.each(jobs, |transaction, (queue, new)| {
             let (job, payload) = transaction.draft(queue, new);
             let refusal = transaction.admit_or_debounce(&job, &payload, new)?;
+            // Of two jobs with one ID, the first request created only the first.
+            let is_repeat = transaction.sent_before(&job, refusal)?.is_some() && repeated.insert(job.name());
+            let refusal = refusal.filter(|_| !is_repeat);
             Ok(SentJob {
                 queue: transaction.core.name_of(queue.queue),
                 id: job.row.id,
@@ -146,6 +153,17 @@ impl Transaction<'_> {
         })?;
         self.check_quotas()?;
         Ok(JobOutcome::Sent(sent))
+    }
+
+    /// Returns the job that an earlier request of the same send has stored, if that is why a draft was refused.
+    pub(super) fn sent_before(&mut self, draft: &Job, refusal: Option<Refusal>) -> Step<Option<Job>> {
+        let is_duplicate = refusal.is_some_and(|refusal| refusal.reason == RefusalReason::DuplicateId);
+        if !is_duplicate || draft.row.send_id.is_none() {
+            return Ok(None);
+        }
+        let first_new = self.core.environment.next_sequence;
+        let stored = self.load_stored(&draft.queue, draft.row.id)?;
+        Ok(stored.filter(|job| job.row.send_id == draft.row.send_id && job.delivery.entered < first_new))
     }
 
     /// Checks that the environment has room for the messages that this transaction has created.
@@ -165,6 +183,7 @@ impl Transaction<'_> {
         let attributes = job.row.id.attributes().into();
         let data_kind = if data.is_some() { DataKind::Json } else { DataKind::None };
         let data = data.unwrap_or_default().as_bytes();
+        job.digest_payload(data);
         let content = MessageContent { attributes, data_kind, data: data.into() };
         job.delivery.size_bytes = Totals::of_content(&content).bytes;
         job.delivery.chunks = u32::from(data.len() > self.core.settings.inline_bytes);
@@ -181,7 +200,7 @@ impl Transaction<'_> {
             detached: queue.is_detaching(),
             ..JobRow::default()
         };
-        let mut job = Job { queue: Arc::clone(queue), row: Arc::new(row), delivery, failed_step: None };
+        let mut job = Job::new(queue, Arc::new(row), delivery);
         self.start(&mut job, self.now);
         job
     }
@@ -200,14 +219,15 @@ impl Transaction<'_> {
         job.configure(new);
         let row = job.edit();
         row.id = new.id.unwrap_or(row.id);
+        row.send_id = new.send_id;
         row.key = new.key.clone();
         row.group = new.group.clone();
         row.trace_context =
             (!new.trace_context.is_empty()).then(|| serde_json::json!(new.trace_context).to_string().into());
         row.debounced = new.debounce_delay.is_some();
-        row.throttled_at = new.throttle.map(|window| now.floor(window.duration()));
         let until = new.dedup_window.map(|window| self.core.jump.end(now, window.duration()));
         row.dedup = new.dedup_key.clone().map(|key| Box::new(Dedup { key, until }));
+        job.throttle(new.throttle, now);
         let start = new.start.or(new.debounce_delay.map(StartTime::After));
         self.start(&mut job, start.map_or(now, |start| self.start_time(start)));
         let payload = self.new_message(&mut job, new.data.as_deref());
@@ -227,6 +247,7 @@ impl Transaction<'_> {
         row.key = source.row.key.clone();
         row.group = source.row.group.clone();
         row.root = source.row.root;
+        row.payload_digest = source.row.payload_digest;
         row.renamed = source.row.renamed;
         row.root_queue.clone_from(&source.row.root_queue);
         row.trace_context.clone_from(&source.row.trace_context);
@@ -235,6 +256,9 @@ impl Transaction<'_> {
 
     /// Stores a new job unless it conflicts with another.
     pub(super) fn admit(&mut self, job: &Job, payload: &Payload) -> Step<Option<Refusal>> {
+        if let Some(refusal) = self.throttled_without_task(job)? {
+            return Ok(Some(refusal));
+        }
         let mut refusal = self.save(None, Some(job))?;
         while let Some(conflict) = refusal
             && self.cancel_holder_early(&job.queue, conflict)?
@@ -255,6 +279,12 @@ impl Transaction<'_> {
         payload: &Payload,
         new: &NewJob,
     ) -> Step<Option<Refusal>> {
+        let refusal = self.admit_sent(job, payload, new)?;
+        refusal.map_or(Ok(()), |refusal| self.share_with_sender(job, refusal))?;
+        Ok(refusal)
+    }
+
+    fn admit_sent(&mut self, job: &Job, payload: &Payload, new: &NewJob) -> Step<Option<Refusal>> {
         let taken = new.id.map_or(Ok(None), |id| self.find_id(job.queue.queue, id));
         if let Ok(Some(_)) = taken {
             return Ok(Some(Refusal { reason: RefusalReason::DuplicateId, existing: job.row.id }));
@@ -280,6 +310,7 @@ impl Transaction<'_> {
 
     /// Cancels a rejected job whose sender cannot receive an error, with the reason as its output.
     pub(super) fn mark_refused(&mut self, job: &mut Job, refusal: Refusal) -> Step<()> {
+        self.share_with_sender(job, refusal)?;
         job.edit().gave_way_to = self.replacement_for(job, refusal)?.map(Box::new);
         self.set_output(job, Some(&refusal.output()));
         self.finish_as(job, DeliveryState::Cancelled, Some(DeadReason::Refused));

@@ -1,5 +1,6 @@
 //! The transitions of a job after it is created. Those that end it continue in [`self::end`].
 
+mod blocked_keys;
 pub(crate) mod cancel_all;
 pub(crate) mod dead_letters;
 pub(super) mod end;
@@ -59,7 +60,8 @@ impl Transaction<'_> {
             let Some(job) = transaction.target(queue, target)?.filter(|_| settled.insert(target.id)) else {
                 return Ok(None);
             };
-            let shared = settle.output.as_deref().filter(|_| target.output_error.is_none());
+            let shared =
+                settle.output.as_deref().filter(|_| target.output_error.is_none() && !target.null_output);
             let output = target.output.as_deref().or(shared);
             Ok(transaction.settle_target(job, settle.action, target, output)?.then_some(target.id))
         })?;
@@ -118,6 +120,10 @@ impl Transaction<'_> {
         if target.output_error.is_some() {
             job.edit().output_error.clone_from(&target.output_error);
         }
+        if target.null_output {
+            job.edit().null_output = true;
+        }
+        job.outage = target.outage;
         if target.failed_step.is_some() || !target.failed_steps.is_empty() {
             job = self.supersede_steps(&job, action, target)?;
         }
@@ -214,7 +220,10 @@ impl Transaction<'_> {
                 self.end(job, End::Deleted)
             }
             JobAction::Fail => self.fail(job, output),
-            JobAction::FailTerminal => self.end(job, End::Failed(output)),
+            JobAction::FailTerminal => {
+                self.note_if_timed_out(job);
+                self.end(job, End::Failed(output))
+            }
             JobAction::Release => self.release(job).map(|()| true),
             JobAction::Resume | JobAction::Retry => self.requeue(job).map(|()| true),
             JobAction::Touch => self.touch(job).map(|()| true),
@@ -224,6 +233,7 @@ impl Transaction<'_> {
     /// Fails an attempt. The job is retried if it has retries left and its policy allows another job in that state.
     /// Returns `false` if it cannot even be failed, because another job holds its FIFO key.
     pub(crate) fn fail(&mut self, job: &Job, error: Option<&str>) -> Step<bool> {
+        self.note_if_timed_out(job);
         let job = &mut job.clone();
         let is_refunded = self.count_failed_attempt(job, error);
         let may_retry = is_refunded || job.retry_count() < job.row.settings.retry_limit;
@@ -250,9 +260,9 @@ impl Transaction<'_> {
         next.delivery.delivery_count = job.retry_count();
         if self.save(Some(job), Some(&next))?.is_some() {
             next.edit().retrying = false;
-            if let Some(Refusal { existing, .. }) = self.save(Some(job), Some(&next))? {
+            if let Some(refusal) = self.save_or_wait(job, next)? {
                 self.record_attempt(job, error)?;
-                return self.supersede(&failed, existing);
+                return self.give_way(&failed, refusal);
             }
         }
         self.writes.refunded.push(job.row.id);
@@ -261,6 +271,7 @@ impl Transaction<'_> {
 
     fn retried(&self, job: &Job) -> Job {
         let delay = self.retry_delay(job, job.retry_count().saturating_sub(job.row.backoff_from));
+        let delay = delay.max(self.outage_pause(job).unwrap_or_default().duration());
         let (mut next, start_at) = (job.clone(), self.core.jump.end(self.now, delay));
         next.end_resumption();
         next.edit().retrying = true;
@@ -310,12 +321,29 @@ impl Transaction<'_> {
             next.edit().retrying |= job.is_fifo();
         }
         next.enqueue(self.now);
-        let Some(Refusal { existing, .. }) = self.save(Some(job), Some(&next))? else { return Ok(()) };
-        next.edit().retrying = true;
-        if self.save(Some(job), Some(&next))?.is_none() {
+        let Some(refusal) = self.save(Some(job), Some(&next))? else { return Ok(()) };
+        let mut as_retry = next.clone();
+        as_retry.edit().retrying = true;
+        if self.save(Some(job), Some(&as_retry))?.is_none() || self.save_or_wait(job, next)?.is_none() {
             return Ok(());
         }
-        self.supersede(job, existing)
+        self.give_way(job, refusal)
+    }
+
+    /// Saves a job that is queued again. If its policy has no place for it but a call needs its own result, it waits.
+    fn save_or_wait(&mut self, job: &Job, mut next: Job) -> Step<Option<Refusal>> {
+        let Some(refusal) = self.save(Some(job), Some(&next))? else { return Ok(None) };
+        if !self.needs_own_run(job, refusal)? {
+            return Ok(Some(refusal));
+        }
+        next.edit().waits_for_key = true;
+        self.save(Some(job), Some(&next))
+    }
+
+    /// Cancels a job in favour of the one that has its place under the policy.
+    fn give_way(&mut self, job: &Job, refusal: Refusal) -> Step<()> {
+        self.share_with_sender(job, refusal)?;
+        self.supersede(job, refusal.existing)
     }
 
     /// Cancels a job whose work a newer one does.
@@ -339,6 +367,7 @@ impl Transaction<'_> {
             return Err(Stop::Rejected(Rejection::JobConflict(job.row.id, refusal)));
         }
         let (mut next, has_failed) = (job.clone(), job.state() == JobState::Failed);
+        next.redeclare();
         let row = next.edit();
         row.behind = self.is_behind(job)?;
         row.retrying = has_failed;
@@ -346,6 +375,7 @@ impl Transaction<'_> {
         row.detached = job.queue.is_detaching();
         row.successor = None;
         row.failed_round = None;
+        row.outage_since = None;
         row.add_retries(has_failed.into());
         self.start(&mut next, job.row.start_at.max(self.now));
         if let Some(refusal) = self.save(Some(job), Some(&next))? {

@@ -17,6 +17,7 @@ use crate::job::transaction::range_cache::RangeCache;
 use crate::job::worker::WorkerId;
 use crate::job::worker::cancellations::Cancellations;
 use crate::job::worker::holders::Holders;
+use crate::job::worker::remnants::Remnants;
 use crate::job::worker::roster::{Reservation, Roster};
 use crate::job::worker::stopping::Places;
 use crate::job::{IndexKey, JobId, JobKey, JobQueueRow, JobWhy, LimitRow, ScheduleRow, Skipped, SkippedEdit};
@@ -46,6 +47,7 @@ pub(crate) struct Jobs {
     pub(crate) holders: Holders,
     pub(crate) cancellations: Cancellations,
     pub(crate) places: Places,
+    pub(crate) remnants: Remnants,
     pub(crate) waiters: Waiters,
     pub(crate) lines: Lines,
     pub(crate) searches: BTreeMap<WaiterId, Searching>,
@@ -81,6 +83,8 @@ pub(crate) struct Jobs {
     pub(crate) skips: Vec<(Box<str>, Box<str>, Skipped)>,
     /// The result of [`Core::take_skipped_edits`].
     pub(crate) skipped_edits: Vec<SkippedEdit>,
+    /// The result of [`Core::take_freed_keys`].
+    pub(crate) freed_keys: Vec<(Box<str>, Box<str>, JobId)>,
     /// See [`Core::set_intake_partial`].
     pub(crate) is_intake_partial: bool,
     pub(crate) statistics: Statistics,

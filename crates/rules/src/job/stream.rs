@@ -30,6 +30,8 @@ pub struct NewChunk {
     pub data: Option<Box<str>>,
     /// The part of the handler that emitted it.
     pub origin: ChunkOrigin,
+    /// Whether it adds nothing, and instead discards the chunks of its try of a step.
+    pub discards: bool,
 }
 
 /// The prefix of a stream's entries.
@@ -59,6 +61,14 @@ impl NewReport {
         check_range("chunks", self.chunks.len(), 0, CHUNKS_PER_REPORT_MAX)?;
         if self.number.is_none() && !self.chunks.is_empty() {
             return Err(Rejection::out_of_range("number", "missing", "a number, because chunks is set"));
+        }
+        let is_misplaced = |chunk: &NewChunk| chunk.data.is_some() || chunk.origin.step_name().is_none();
+        if self.chunks.iter().any(|chunk| chunk.discards && is_misplaced(chunk)) {
+            return Err(Rejection::out_of_range(
+                "discard",
+                true,
+                "false, unless step is set and data is not",
+            ));
         }
         self.chunks.iter().try_for_each(|chunk| check_bytes("data", chunk.data.as_deref(), CHUNK_BYTES_MAX))
     }
@@ -123,7 +133,9 @@ impl Transaction<'_> {
     pub(super) fn append_chunks(&mut self, job: &mut Job, new: &NewReport) -> Step<()> {
         // Viewers of a finished job have had its last event.
         let has_ended = job.state() > JobState::Active && !planted!(ChunkAfterResult);
-        if new.chunks.is_empty() || has_ended || job.has_full_stream() {
+        let is_wanted =
+            |chunk: &NewChunk| if chunk.discards { job.row.stream.is_some() } else { !job.has_full_stream() };
+        if has_ended || !new.chunks.iter().any(is_wanted) {
             return Ok(());
         }
         let mut appender = self.open_stream(job)?;
@@ -131,9 +143,13 @@ impl Transaction<'_> {
             appender.stream.superseded_orders = sources::superseded_orders(&self.steps_of(job)?);
         }
         appender.stream.last_report = (new.generation, new.number.unwrap_or_default());
-        if !new.chunks.iter().all(|chunk| appender.add(chunk)) {
-            let last_order = self.steps_of(job)?.iter().filter_map(|step| step.row.order).max();
-            appender.overflow(last_order.unwrap_or(0));
+        for chunk in &new.chunks {
+            if chunk.discards {
+                appender.discard_try(&chunk.origin);
+            } else if !appender.stream.is_full && !appender.add(chunk) {
+                let last_order = self.steps_of(job)?.iter().filter_map(|step| step.row.order).max();
+                appender.overflow(last_order.unwrap_or(0));
+            }
         }
         self.write_stream(job, appender)
     }

@@ -5,7 +5,7 @@ pub(crate) mod commit;
 pub(crate) mod range_cache;
 pub(super) mod save;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{self, Excluded, Included};
 use std::sync::Arc;
 
@@ -20,6 +20,7 @@ use crate::change::{Claim, LeaseKey, RowKey};
 use crate::evidence::Attempt;
 use crate::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
 use crate::job::breaker::{Breakers, Failure};
+use crate::job::worker::remnants::RemnantChanges;
 use crate::job::worker::{AbortReason, Worker};
 use crate::job::{
     CallRow, IndexKey, JobBatchRow, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobState, JobValue,
@@ -45,6 +46,9 @@ fn read_limit(ahead: usize, deleted: usize) -> usize {
     (deleted * 8).min(READ_AHEAD_MAX).max(ahead).max(2)
 }
 
+/// The queue and ID of a job.
+pub(crate) type JobName = (QueueNumber, JobId);
+
 /// A job as the rules see it.
 #[derive(Clone, Debug)]
 pub(crate) struct Job {
@@ -54,14 +58,22 @@ pub(crate) struct Job {
     pub(crate) delivery: DeliveryRow,
     /// The name of the step that is failing its attempt. Only the attempt's record stores it.
     pub(crate) failed_step: Option<Box<str>>,
+    /// Whether that failure means an outage, if its worker has said so. It is not stored.
+    pub(crate) outage: Option<bool>,
+    /// Whether it has just been leased to continue an attempt. It is not stored.
+    pub(crate) is_resumed: bool,
 }
 
 impl Job {
+    pub(super) fn new(queue: &Arc<JobQueueRow>, row: Arc<JobRow>, delivery: DeliveryRow) -> Self {
+        Self { queue: Arc::clone(queue), row, delivery, failed_step: None, outage: None, is_resumed: false }
+    }
+
     /// Returns the job of a delivery, or `None` if it is a plain message.
     fn of(queue: &Arc<JobQueueRow>, mut delivery: DeliveryRow) -> Option<Self> {
         delivery.listed = false;
         delivery.turn = None;
-        Some(Self { queue: Arc::clone(queue), row: delivery.job.take()?, delivery, failed_step: None })
+        Some(Self::new(queue, delivery.job.take()?, delivery))
     }
 
     pub(crate) fn state(&self) -> JobState {
@@ -70,6 +82,10 @@ impl Job {
 
     pub(super) fn edit(&mut self) -> &mut JobRow {
         Arc::make_mut(&mut self.row)
+    }
+
+    pub(super) fn name(&self) -> JobName {
+        (self.queue.queue, self.row.id)
     }
 
     pub(super) fn reference(&self) -> JobRef {
@@ -118,6 +134,8 @@ pub(crate) enum Tally {
     Failed(MessageId, Box<Attempt>),
     /// A job completed or failed. Contains the new delivery and the job's start time.
     Finished(Box<DeliveryRow>, Timestamp),
+    /// Clean-up has deleted this failed job, which blocked this FIFO key.
+    KeyFreed(Box<str>, JobId),
     /// A start counts towards a named limit until this time.
     LimitUsedUntil(LimitNumber, Timestamp),
     /// A SQL transaction holds this lease past its deadline.
@@ -125,6 +143,8 @@ pub(crate) enum Tally {
     /// The job of a schedule has finished, or is queued again. Contains the job and its final state, if any.
     Scheduled(Arc<JobRow>, Option<JobState>),
     Sent,
+    /// This worker's attempt of a job has timed out.
+    TimedOut(Worker, JobId),
     Undone,
     /// A job has failed in a queue without a circuit breaker.
     Unguarded(Box<Failure>),
@@ -149,6 +169,10 @@ pub(crate) struct Writes {
     pub(super) calls: BTreeMap<Sequence, Arc<CallRow>>,
     /// The wait lists of replaced jobs, each with the job that is to take it.
     pub(super) replacements: Vec<(Sequence, Arc<JobQueueRow>, JobId)>,
+    /// What changes for the jobs that wait for remnants.
+    pub(super) remnants: RemnantChanges,
+    /// The FIFO keys that a failed job has stopped blocking.
+    pub(super) unblocked: BTreeSet<(QueueNumber, Box<str>)>,
     /// When the first of the new chores is due.
     pub(super) chore_at: Option<Timestamp>,
     /// The limit whose holds have changed.
@@ -462,9 +486,10 @@ impl<'a> Transaction<'a> {
     }
 
     /// Returns whether a job has expired and awaits deletion. Whether a blocked one is deleted depends on its
-    /// parents, and whether a finished one is, on its children or its batch.
+    /// parents or its FIFO key, and whether a finished one is, on its children or its batch.
     pub(crate) fn has_expired(&self, job: &Job) -> bool {
         let may_be_kept = job.is_blocked()
+            || job.outlasts_blocked_key()
             || (job.row.in_flow || job.row.batch_place().is_some()) && job.state() > JobState::Active;
         job.state() != JobState::Active
             && !may_be_kept

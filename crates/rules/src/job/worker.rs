@@ -7,6 +7,7 @@ pub(crate) mod cancellations;
 pub(crate) mod dispatch;
 pub(crate) mod grace;
 pub(crate) mod holders;
+pub(crate) mod remnants;
 pub(super) mod report;
 pub(crate) mod roster;
 pub(crate) mod stopping;

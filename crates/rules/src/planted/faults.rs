@@ -39,6 +39,10 @@ pub enum PlantedFault {
     ChildCreatedTwice,
     /// A call does not notice that its child was deleted or has expired.
     ChildEndMissed,
+    /// A job that cleans up after another starts while that one's aborted handler still runs.
+    CleanUpBesideHandler,
+    /// A child for which a send was refused is cancelled with its call.
+    SharedChildCancelled,
     /// A job that is cancelled or expires is not copied to its `on_failure` queue.
     FailureNotSent,
     /// A child that is retried by hand replaces its outcome when it ends again.

@@ -219,6 +219,7 @@ impl Slot {
             open.environment.expect_jump(open.clock.pending_jump(reading));
             open.environment.step(&Stamp { now, entropy }, actions);
             open.environment.log_skipped_occurrences(&self.name);
+            open.environment.log_freed_keys(&self.name);
             shared.counters.skipped(open.environment.log_skipped_edits(&self.name));
             self.carry_out(shared, state, actions);
         }

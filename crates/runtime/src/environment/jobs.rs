@@ -19,6 +19,13 @@ impl Environment {
         }
     }
 
+    /// Logs the FIFO keys whose failed jobs clean-up has deleted since the last call.
+    pub(crate) fn log_freed_keys(&mut self, environment: &str) {
+        for (queue, key, job) in self.core.take_freed_keys() {
+            tracing::warn!(target: LOG_TARGET, %environment, %queue, %key, %job, "delete_after removed a failed job, so later jobs of its FIFO key run");
+        }
+    }
+
     /// Logs the edits from SQL that were skipped since the last call, and returns their number.
     pub(crate) fn log_skipped_edits(&mut self, environment: &str) -> usize {
         let skipped = self.core.take_skipped_edits();

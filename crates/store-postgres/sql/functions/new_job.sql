@@ -41,6 +41,7 @@ begin
             'debounce', option_boolean(job, 'debounce'),
             'debounce_delay', debounce,
             'debounce_delay_max', case when debounce is not null then job_millis(job, 'debounce_delay_max', debounce / 1000.0, 3155760000) end,
+            'declared_options', case when job -> 'declared_options' <> 'null' then job_setting_set(job -> 'declared_options') end,
             'group', case when job -> 'group' <> 'null' then job_group(job -> 'group') end))
             || jsonb_build_object('options', job_options(job));
     end if;

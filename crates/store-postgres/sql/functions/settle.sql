@@ -43,7 +43,8 @@ begin
         end if;
         raise exception using errcode = 'MP010', message = format('lease %s of %s is not held any more', settle.lease_generation, message_id);
     end if;
-    if not held.allowed then
+    -- As in settle_job, a caller can confirm a mark that is newer than its snapshot.
+    if not held.allowed and not (has_one_snapshot and option_boolean(options, 'confirmed') is true) then
         raise exception using errcode = 'MP012', message = format('leases of %s may not be ended by SQL', held.queue),
             hint = format('Once, ahead: select %I.allow_sql_settle(%L). It takes effect when the server has taken it in.', @name@, held.queue);
     end if;

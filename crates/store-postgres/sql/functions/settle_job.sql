@@ -6,6 +6,8 @@ declare
     fence bigint := option_integer(options, 'lease_generation', 0, 9223372036854775807);
     retry_count bigint := option_integer(options, 'retry_count', 0, 2147483647);
     delay bigint := case when options ? 'delay' then job_millis(options, 'delay', 0, 3155760000) end;
+    confirmed boolean := option_boolean(options, 'confirmed');
+    null_output boolean := coalesce(option_boolean(options, 'null_output'), false);
     written pg_catalog.text := job_payload(output, 'output', 1048576);
     found_queue pg_catalog.record := job_queue(target, queue, 'queue');
     wanted bigint := job_delivery(target, found_queue.number, id);
@@ -18,6 +20,8 @@ begin
         raise exception using errcode = '22023', message = 'option lease_generation or retry_count is required';
     elsif delay is not null and action <> 'fail' then
         raise exception using errcode = '22023', message = 'options delay and terminal cannot be combined';
+    elsif null_output and written is not null then
+        raise exception using errcode = '22023', message = 'option null_output cannot be combined with an output';
     end if;
     select d.state, d.lease_generation, d.delivery_count - 1 as retries, d.due_at, h.leases_void_below into held
         from delivery d cross join lateral (select n.leases_void_below from head n where n.environment = d.environment
@@ -34,7 +38,8 @@ begin
         return false;
     end if;
     command := jsonb_build_object('settle', jsonb_build_array(queue, jsonb_build_object('action', action, 'output', written,
-        'jobs', jsonb_build_array(jsonb_build_object('id', id, 'generation', held.lease_generation, 'delay', delay)))));
+        'jobs', jsonb_build_array(jsonb_build_object('id', id, 'generation', held.lease_generation, 'delay', delay,
+            'null_output', null_output)))));
     -- A heartbeat does not end the lease, so it claims nothing.
     if action = 'touch' then
         perform from settlement s where s.environment = target and s.delivery = wanted and s.generation = held.lease_generation;
@@ -43,6 +48,12 @@ begin
         end if;
         perform put_job_command(target, command);
         return true;
+    elsif not found_queue.settled_by_sql and has_one_snapshot and confirmed is not null then
+        -- The snapshot can be older than the mark. The server claims only the leases that it ends after the mark, so the
+        -- caller has to confirm that this one has outlived it.
+        if not confirmed then
+            return false;
+        end if;
     elsif not found_queue.settled_by_sql then
         raise exception using errcode = 'MP012', message = format('leases of %s may not be ended by SQL', queue),
             hint = format('Fetch with settled_by_sql, or run select %I.allow_sql_settle(%L) during setup.', @name@, queue);

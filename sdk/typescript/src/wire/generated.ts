@@ -50,6 +50,7 @@ export interface components {
             lease_generation?: string;
             priority: number;
             queue: string;
+            resumed?: boolean;
             retry_count: number;
             source?: components["schemas"]["JobSource"];
             state: components["schemas"]["JobState"];
@@ -92,6 +93,7 @@ export interface components {
             logs?: components["schemas"]["LogLine"][];
             logs_dropped_count?: number;
             message_id: string;
+            null_output?: boolean;
             on_complete?: string;
             on_failure?: string;
             on_failure_task?: string;
@@ -106,6 +108,7 @@ export interface components {
             redriven_as?: components["schemas"]["JobName"];
             ref?: string;
             rerun_lost?: boolean;
+            resumed?: boolean;
             retention: string;
             retry_backoff: boolean;
             retry_count: number;
@@ -150,6 +153,7 @@ export interface components {
                 complete?: {
                     id: string;
                     lease_generation?: string | number | null;
+                    null_output?: boolean | null;
                     output?: unknown;
                     output_error?: string | null;
                     retry_count?: number | null;
@@ -162,6 +166,7 @@ export interface components {
                     debounce?: boolean | null;
                     debounce_delay?: string | null;
                     debounce_delay_max?: string | null;
+                    declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
                     dedup_key?: string | null;
                     dedup_window?: string | null;
                     delay?: string | null;
@@ -198,12 +203,14 @@ export interface components {
             jobs: {
                 id: string;
                 lease_generation?: string | number | null;
+                null_output?: boolean | null;
                 output?: unknown;
                 output_error?: string | null;
                 report?: {
                     chunks?: {
                         after?: number | null;
                         data?: unknown;
+                        discard?: boolean | null;
                         dropped?: number | null;
                         step?: {
                             name: string;
@@ -240,11 +247,13 @@ export interface components {
                 failed_steps?: number[] | null;
                 id: string;
                 lease_generation?: string | number | null;
+                outage?: boolean | null;
                 output?: unknown;
                 report?: {
                     chunks?: {
                         after?: number | null;
                         data?: unknown;
+                        discard?: boolean | null;
                         dropped?: number | null;
                         step?: {
                             name: string;
@@ -266,12 +275,14 @@ export interface components {
             complete?: {
                 id: string;
                 lease_generation?: string | number | null;
+                null_output?: boolean | null;
                 output?: unknown;
                 output_error?: string | null;
                 report?: {
                     chunks?: {
                         after?: number | null;
                         data?: unknown;
+                        discard?: boolean | null;
                         dropped?: number | null;
                         step?: {
                             name: string;
@@ -297,6 +308,7 @@ export interface components {
             ignore_groups?: string[] | null;
             ignore_start_at?: boolean | null;
             ignores_cancellations?: boolean | null;
+            include_limit_delay?: boolean | null;
             include_metadata?: boolean | null;
             max_jobs?: number | null;
             max_priority?: number | null;
@@ -337,6 +349,7 @@ export interface components {
                 debounce?: boolean | null;
                 debounce_delay?: string | null;
                 debounce_delay_max?: string | null;
+                declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
                 dedup_key?: string | null;
                 dedup_window?: string | null;
                 delay?: string | null;
@@ -363,6 +376,7 @@ export interface components {
                 retry_delay_max?: string | null;
                 retry_factor_permille?: number | null;
                 retry_limit?: number | null;
+                send_id?: string | null;
                 singleton_key?: string | null;
                 start_at?: string | null;
                 throttle?: string | null;
@@ -547,6 +561,7 @@ export interface components {
             ids?: string[];
             keep_blocked?: boolean | null;
             limit?: number | null;
+            reset_options?: boolean | null;
             source_queue?: string;
             validate_only?: boolean | null;
         };
@@ -564,6 +579,7 @@ export interface components {
                 debounce?: boolean | null;
                 debounce_delay?: string | null;
                 debounce_delay_max?: string | null;
+                declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
                 dedup_key?: string | null;
                 dedup_window?: string | null;
                 delay?: string | null;
@@ -620,6 +636,7 @@ export interface components {
                 debounce?: boolean | null;
                 debounce_delay?: string | null;
                 debounce_delay_max?: string | null;
+                declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
                 dedup_key?: string | null;
                 dedup_window?: string | null;
                 delay?: string | null;
@@ -664,6 +681,7 @@ export interface components {
                 debounce?: boolean | null;
                 debounce_delay?: string | null;
                 debounce_delay_max?: string | null;
+                declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
                 dedup_key?: string | null;
                 dedup_window?: string | null;
                 delay?: string | null;
@@ -686,6 +704,7 @@ export interface components {
                 retry_delay_max?: string | null;
                 retry_factor_permille?: number | null;
                 retry_limit?: number | null;
+                send_id?: string | null;
                 singleton_key?: string | null;
                 start_at?: string | null;
                 throttle?: string | null;
@@ -701,7 +720,9 @@ export interface components {
         };
         JobSource: {
             create_time: string;
+            has_input?: boolean;
             id: string;
+            null_output?: boolean;
             output?: unknown;
             output_error?: string;
             queue: string;
@@ -797,6 +818,7 @@ export interface components {
         JobsFetched: {
             completed_ids?: string[];
             jobs: (components["schemas"]["FetchedJob"] | components["schemas"]["Job"])[];
+            limit_delay?: string;
         };
         JobsPurged: {
             deleted_count: number;

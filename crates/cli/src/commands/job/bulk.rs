@@ -115,6 +115,10 @@ pub(crate) struct Redrive {
     #[arg(long, default_value_t = 1_000, value_name = "COUNT")]
     max: u32,
 
+    /// Drop the options that were given when a task's job was sent
+    #[arg(long)]
+    reset_options: bool,
+
     /// Report the result without changing anything
     #[arg(long)]
     validate_only: bool,
@@ -157,6 +161,7 @@ impl Redrive {
         request.data = self.contains.clone();
         request.created_before = self.until;
         request.limit = Some(self.max);
+        request.reset_options = self.reset_options;
         request.validate_only = validate_only;
         request.ids = (!ids.is_empty()).then(|| ids.to_vec());
         request

@@ -1,7 +1,10 @@
 //! Reports the outcomes of attempts and steps to the breakers, and decides which failures are refunded.
+//!
+//! A job that returns early looks like a success, so successes can keep a breaker closed throughout an outage. A failure that its
+//! worker calls an outage is therefore refunded whatever the breaker's state, until `max_open`.
 
-use super::Failure;
-use super::row::{FailedStep, PROBE_INTERVAL_MIN};
+use super::row::{FailedStep, PROBE_INTERVAL_MAX, PROBE_INTERVAL_MIN};
+use super::{BreakerState, Failure};
 use crate::apply::Step;
 use crate::evidence::error_summary;
 use crate::job::due::HEARTBEAT_MISSED;
@@ -37,14 +40,29 @@ impl Transaction<'_> {
             self.count_failure(job, output);
         }
         let may_run_again = !job.runs_once() || planted!(BreakerRerunsSingleAttempt);
-        self.is_breaker_open(job) && may_run_again && !planted!(OpenBreakerUsesRetry)
+        let is_outage = self.is_breaker_open(job) || self.outage_pause(job).is_some();
+        is_outage && may_run_again && !planted!(OpenBreakerUsesRetry)
     }
 
     /// The same for a try of a step. If it is refunded, returns the shortest delay of the next try: without one, the
     /// worker would not suspend the job.
     pub(in crate::job) fn count_failed_try(&mut self, job: &mut Job, output: Option<&str>) -> Option<Span> {
         self.count_failure(job, output);
-        (self.is_breaker_open(job) && !planted!(OpenBreakerUsesStepTry)).then_some(PROBE_INTERVAL_MIN)
+        let pause = self.is_breaker_open(job).then_some(PROBE_INTERVAL_MIN).or(self.outage_pause(job));
+        pause.filter(|_| !planted!(OpenBreakerUsesStepTry))
+    }
+
+    /// Returns the shortest delay after a reported outage that is refunded although no breaker is open. It grows as the
+    /// interval between probes does.
+    pub(in crate::job) fn outage_pause(&self, job: &Job) -> Option<Span> {
+        let since = job.row.outage_since.filter(|_| job.outage == Some(true))?;
+        let lasted = Span::from(self.now.since(since));
+        let breakers = self.breakers(&job.queue);
+        let mut states =
+            [None, job.breaker_group()].into_iter().filter_map(|scope| breakers.of(scope)?.state(self.now));
+        let is_refunded = lasted < job.queue.circuit_breaker?.max_open
+            && states.all(|state| state == BreakerState::Recovering);
+        is_refunded.then(|| lasted.clamp(PROBE_INTERVAL_MIN, PROBE_INTERVAL_MAX))
     }
 
     /// Counts a completion, unless the job had passed the failing step before this run, and so says nothing about it.
@@ -84,7 +102,7 @@ impl Transaction<'_> {
 
     /// Remembers the step whose failure is about to be counted.
     pub(in crate::job) fn note_failed_step(&mut self, job: &Job, step: &StepRow) {
-        if job.queue.circuit_breaker.is_some() && !self.is_failure_handler(job) {
+        if job.queue.circuit_breaker.is_some() && job.outage != Some(false) && !self.is_failure_handler(job) {
             self.edit_breakers(&job.queue).failed_step = Some(FailedStep {
                 digest: digest_of(step),
                 name: step.name.clone(),
@@ -105,6 +123,12 @@ impl Transaction<'_> {
             return;
         }
         let (output, now) = (output.unwrap_or_default(), self.now);
+        if job.outage == Some(false) {
+            if !self.breakers(&job.queue).are_closed() {
+                self.edit_breakers(&job.queue).return_probe(job.breaker_group(), job.delivery.leased_at, now);
+            }
+            return;
+        }
         let failure = Failure::of(job, output);
         let Some(settings) = job.queue.circuit_breaker else {
             return self.tally(job.queue.queue, Tally::Unguarded(Box::new(failure)));
@@ -114,9 +138,14 @@ impl Transaction<'_> {
         let breakers = self.edit_breakers(&job.queue);
         breakers.count_failure(&failure, &error, settings, now);
         job.edit().failed_round.get_or_insert(breakers.round);
+        if job.outage == Some(true) {
+            job.edit().outage_since.get_or_insert(now);
+        }
     }
 
+    /// Returns whether an open breaker covers the job's failure.
     fn is_breaker_open(&self, job: &Job) -> bool {
-        self.breakers(&job.queue).open_for(job.breaker_group(), self.now).is_some()
+        job.outage != Some(false)
+            && self.breakers(&job.queue).open_for(job.breaker_group(), self.now).is_some()
     }
 }

@@ -13,7 +13,7 @@ use crate::planted;
 use crate::time::Timestamp;
 
 pub(super) const PROBE_INTERVAL_MIN: Span = Span(250);
-const PROBE_INTERVAL_MAX: Span = Span::seconds(30);
+pub(super) const PROBE_INTERVAL_MAX: Span = Span::seconds(30);
 /// The time in which a recovering breaker doubles its allowance, even if no job ends.
 const RECOVERY_STEP: Span = Span::seconds(2);
 /// The allowance of active jobs at which a recovering breaker closes.
@@ -65,7 +65,7 @@ pub(super) struct Breaker {
 
 impl Breaker {
     /// Returns `None` if it has closed with time.
-    fn state(&self, now: Timestamp) -> Option<BreakerState> {
+    pub(super) fn state(&self, now: Timestamp) -> Option<BreakerState> {
         match self.phase {
             // The clock was reset.
             _ if now < self.since => None,

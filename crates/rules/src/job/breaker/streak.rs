@@ -25,12 +25,14 @@ pub(crate) struct Failure {
 
 impl Failure {
     pub(super) fn of(job: &Job, output: &str) -> Self {
+        // The failures that workers call an outage are all of one kind, and never the job's own fault.
+        let is_outage = job.outage == Some(true);
         Self {
             order: job.delivery.entered,
             message: job.delivery.message_id(),
             group: job.breaker_group().map(Into::into),
-            kind: digest(0, &outage_group(output)) as u32,
-            first_round: job.row.failed_round,
+            kind: if is_outage { 0 } else { digest(0, &outage_group(output)) as u32 },
+            first_round: job.row.failed_round.filter(|_| !is_outage),
         }
     }
 }

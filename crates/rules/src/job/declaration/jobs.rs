@@ -68,11 +68,15 @@ impl Job {
         row.aside = None;
     }
 
-    fn inherit_again(&mut self, queue: &Inherited) {
-        let all = QueueOptions {
+    fn all_options(&self) -> QueueOptions {
+        QueueOptions {
             priority: Some(self.delivery.priority),
             ..QueueOptions::of_settings(&self.row.settings)
-        };
+        }
+    }
+
+    fn inherit_again(&mut self, queue: &Inherited) {
+        let all = self.all_options();
         // A dead letter has the priority of its source.
         if self.row.source.is_none() {
             self.delivery.priority = 0;
@@ -89,6 +93,43 @@ impl Job {
             &self.queue.inherited(),
             &QueueOptions { job: new.options.clone(), priority, ..QueueOptions::default() },
         );
+        self.edit().declared = new.declared_options.map(|declared| declared & self.row.own);
+    }
+
+    /// Gives a redriven job the options of the call that first sent it, and its task's for the rest.
+    pub(in crate::job) fn configure_with(&mut self, given: &QueueOptions) {
+        self.delivery.priority = 0;
+        self.inherit(&self.queue.inherited(), given);
+        self.edit().declared = Some(SettingSet::default());
+    }
+
+    /// Returns whether its task is declared: by name, or as the only one of its queue.
+    pub(in crate::job) fn is_of_declared_task(&self) -> bool {
+        let is_only_task = |own: &Declaration| own.tasks.is_empty() && own.options.is_some();
+        self.task_options().is_some() || self.queue.declaration.as_deref().is_some_and(is_only_task)
+    }
+
+    /// Lets a dead letter keep the options of the call that sent the failed job, if its sender told them from declared ones.
+    pub(in crate::job) fn keep_given_options_of(&mut self, failed: &Self) {
+        let Some(declared) = failed.row.declared else { return };
+        let mut all = failed.all_options();
+        all.job.retry_limit = Some(failed.row.settings.retry_limit.saturating_sub(failed.row.retries_added));
+        if let Some(source) = &mut self.edit().source {
+            source.given = Some(Box::new(all.only(failed.row.own - declared)));
+        }
+    }
+
+    /// Gives a finished job that is queued again its task's current options, except those that its sender may have given
+    /// in the call. It keeps its retry limit, to which a retry adds one.
+    pub(in crate::job) fn redeclare(&mut self) {
+        if !self.is_of_declared_task() || !self.knows_own_options() {
+            return;
+        }
+        let own = self.row.own;
+        self.edit().own =
+            (own - self.row.declared.unwrap_or_default()) | SettingSet::of([Setting::RetryLimit]);
+        self.inherit_again(&self.queue.inherited());
+        self.edit().own = own;
     }
 
     /// Configures a job that has no options of its own, except perhaps its priority.
@@ -114,6 +155,7 @@ impl Job {
     /// Keeps declarations from changing these settings.
     pub(in crate::job) fn pin(&mut self, settings: SettingSet) {
         self.edit().own = self.row.own | settings;
+        self.edit().declared = self.row.declared.map(|declared| declared - settings);
     }
 
     /// Applies the options and the priority of an update, and the task that its payload names.

@@ -54,16 +54,18 @@ impl Job {
         let failed = if self.row.needs_current_worker() { "/failed" } else { "" };
         let resumed = if self.resumes_apart() { "/resumed" } else { "" };
         let behind = if self.row.behind { "/behind" } else { "" };
+        let waits = if self.row.waits_for_key { "/waits" } else { "" };
         let priority = self.delivery.priority;
         let lane = format_args!(
-            "{key}{separator}{id}{separator}{tier}{separator}{priority}{failed}{resumed}{behind}"
+            "{key}{separator}{id}{separator}{tier}{separator}{priority}{failed}{resumed}{behind}{waits}"
         );
         let has_lane = one_active
             || group.is_some()
             || self.queue.fair
             || self.aside().is_some()
             || self.row.needs_current_worker()
-            || self.row.behind;
+            || self.row.behind
+            || self.row.waits_for_key;
         has_lane.then(|| JobKey::named(queue, "lane", lane))
     }
 

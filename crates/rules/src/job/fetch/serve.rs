@@ -99,7 +99,9 @@ impl Core {
                 }
             }
             if deadline <= stamp.now && !self.has_due_jobs(number, deadline) && !self.has_limit_work(number) {
-                self.answer_fetch(number, id, Outcome::Job(JobOutcome::Fetched(Vec::new())));
+                let delay = if fetch.reports_limit { self.limit_delay(&queue, stamp)? } else { None };
+                let outcome = delay.map_or(JobOutcome::Fetched(Vec::new()), JobOutcome::Limited);
+                self.answer_fetch(number, id, Outcome::Job(outcome));
             }
             unserved = Some(command);
         }

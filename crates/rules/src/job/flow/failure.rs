@@ -81,6 +81,9 @@ impl Transaction<'_> {
         let children = self.relatives(parent, Relation::Children)?;
         let cancelled = self.each(children, |transaction, child| {
             let choice = child.on_parent_failure();
+            if choice != OnParentFailure::Block {
+                transaction.follow_end(parent.name(), child.name());
+            }
             if choice == OnParentFailure::Run {
                 return transaction
                     .count_down(&child, child.clone(), child.counts(parent).into())
@@ -93,7 +96,7 @@ impl Transaction<'_> {
                 return Ok(None);
             }
             transaction
-                .end_alone(&child, End::Cancelled(transaction.cancellation_by(parent.node()).as_deref()))?;
+                .end_alone(&child, End::Cancelled(transaction.cancellation_by(parent.name()).as_deref()))?;
             Ok(child.row.blocking.then_some(child))
         })?;
         Ok(cancelled.into_iter().flatten().collect())
@@ -153,7 +156,7 @@ impl Transaction<'_> {
         if child.row.pending_parents == 0 {
             return Ok(());
         }
-        let edges = self.edges(child.node(), Relation::Parents)?;
+        let edges = self.edges(child.name(), Relation::Parents)?;
         let Some(parent) = edges.into_iter().find(|(queue, _)| !self.core.jobs.is_job_queue(*queue)) else {
             return Ok(());
         };

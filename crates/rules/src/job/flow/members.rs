@@ -101,9 +101,9 @@ impl Transaction<'_> {
     pub(in crate::job) fn flow_members(&mut self, flow: JobId) -> Step<JobOutcome> {
         let mut jobs = self.jobs_of_flow(flow)?;
         jobs.retain(|job| !self.has_expired(job) && self.core.reaches(job.queue.queue));
-        let positions: BTreeMap<_, _> = jobs.iter().map(Job::node).zip(0..).collect();
+        let positions: BTreeMap<_, _> = jobs.iter().map(Job::name).zip(0..).collect();
         let members = self.each(&jobs, |transaction, job| {
-            let edges = transaction.edges(job.node(), Relation::Parents)?;
+            let edges = transaction.edges(job.name(), Relation::Parents)?;
             let mut parents: Vec<_> = edges.iter().filter_map(|node| positions.get(node).copied()).collect();
             parents.sort_unstable();
             Ok(FlowMember { parents, ..transaction.member(job) })

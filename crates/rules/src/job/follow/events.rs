@@ -226,7 +226,12 @@ impl Viewer {
         if state > JobState::Active {
             let output = transaction.output_of(&mut self.job)?;
             self.cursor.state = self.job.state_digest();
-            self.add(JobEvent::Result { state, output, output_error: self.job.row.output_error.clone() });
+            self.add(JobEvent::Result {
+                state,
+                output,
+                output_error: self.job.row.output_error.clone(),
+                null_output: self.job.row.null_output,
+            });
             return Ok(());
         }
         self.add_state();

@@ -18,7 +18,7 @@ pub use list::{CallLink, ChildPage, ChildQuery};
 pub use row::{CallPhase, CallProgress, CallRow, Caller, ChildRow, ChildState};
 pub use start::NewCall;
 
-use super::{Journal, Place, StepState, StepView};
+use super::{Journal, Place, StepKind, StepRow, StepState, StepView};
 use crate::apply::Step;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::transaction::{Job, Transaction};
@@ -107,6 +107,36 @@ impl Transaction<'_> {
         self.recheck_calls(&steps)
     }
 
+    /// Returns whether a step is a call that has failed or timed out, and whose children may still be running.
+    pub(super) fn is_ending_call(&mut self, job: &Job, step: &StepRow) -> Step<bool> {
+        let is_unsuccessful = matches!(step.state, StepState::Failed | StepState::TimedOut);
+        let is_unreceived = step.order == Some(0) && !step.superseded;
+        let Some(progress) = step.call.as_ref().filter(|_| is_unsuccessful && is_unreceived) else {
+            return Ok(false);
+        };
+        if self.core.jobs.remnants.has(job.name()) {
+            return Ok(true);
+        }
+        if step.state != StepState::TimedOut || progress.detached {
+            return Ok(false);
+        }
+        // The deadline has ended the step, and the chore that cancels the children has yet to run.
+        let call = self.stored_call(progress.id)?;
+        Ok(call.is_some_and(|call| call.phase == CallPhase::Open && !call.pending.is_empty()))
+    }
+
+    /// Returns whether a queued job would get the error of such a call.
+    pub(in crate::job) fn has_ending_call(&mut self, job: &Job) -> Step<bool> {
+        let last = job.row.journal.as_ref().and_then(|journal| journal.suspension.as_ref());
+        let deadline = last.filter(|last| last.kind == StepKind::Call).and_then(|last| last.deadline);
+        let may_have_timed_out = deadline.is_some_and(|deadline| deadline <= self.now);
+        if !may_have_timed_out && !self.core.jobs.remnants.has(job.name()) {
+            return Ok(false);
+        }
+        let steps = self.call_steps(job)?;
+        Ok(self.each(&steps, |transaction, step| transaction.is_ending_call(job, &step.row))?.contains(&true))
+    }
+
     fn parent_of(&mut self, call: &CallRow) -> Step<Option<Job>> {
         let (queue, id) = call.parent;
         self.core.jobs.queues.get(&queue).map_or(Ok(None), |queue| self.load_stored(queue, id))
@@ -142,7 +172,15 @@ impl Transaction<'_> {
             } else {
                 call.phase = CallPhase::Cancelled;
                 call.pass_from = Some(0);
+                self.writes.remnants.passes_begun.push((id, call.parent));
             }
+            // A fetch may have skipped its job since the deadline.
+            if call.deadline.is_some() && call.phase == CallPhase::Closed {
+                self.writes.remnants.passes_ended.push((id, call.parent));
+            }
+        }
+        if !call.is_cancelling() && self.core.jobs.remnants.has_pass(id) {
+            self.writes.remnants.passes_ended.push((id, call.parent));
         }
         self.schedule_chore(&mut call);
         if call.is_erased() {

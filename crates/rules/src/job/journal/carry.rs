@@ -20,6 +20,17 @@ impl Transaction<'_> {
         Ok(())
     }
 
+    /// Copies a job's parsed input to its failure handler, because a schema can generate values.
+    pub(in crate::job) fn keep_input(&mut self, failed: &Job, handler: &mut Job) -> Step<()> {
+        let input_bytes = failed.row.journal.as_ref().map_or(0, |journal| journal.input_bytes);
+        self.copy_text(&Place::own(failed).input(), Place::source(handler).input(), input_bytes)?;
+        if let Some(source) = handler.edit().source.as_mut().filter(|_| input_bytes > 0) {
+            source.journal =
+                Some(Box::new(Journal { input_bytes, bytes: input_bytes.into(), ..Journal::default() }));
+        }
+        Ok(())
+    }
+
     /// Gives the heir of a redriven job the journal that a dead letter has kept, or that of any other job.
     pub(in crate::job) fn inherit_journal(&mut self, job: &Job, heir: &mut Job) -> Step<()> {
         heir.edit().sent_as = Some(Box::new(self.sent_as(job)));

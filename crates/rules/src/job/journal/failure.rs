@@ -87,6 +87,7 @@ impl Transaction<'_> {
         if is_only_shown || !job.can_suspend() {
             return;
         }
+        job.outage = new.outage;
         self.note_failed_step(job, run);
         let Some(least) = self.count_failed_try(job, new.result.as_deref()) else { return };
         let delay = self.delay_of_try(job, run, delay).max(least.duration());
@@ -114,6 +115,7 @@ impl Transaction<'_> {
         if !row.is_failure() {
             self.count_success(job);
             next.edit().failed_round = None;
+            next.edit().outage_since = None;
         }
         if row.renews_retries() && !planted!(RetriesNotRenewed) {
             next.renew_retries();

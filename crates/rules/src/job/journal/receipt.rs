@@ -10,7 +10,7 @@ impl Transaction<'_> {
     pub(super) fn address_step(&mut self, job: &Job, number: u32, new: &NewStep) -> Step<StepStored> {
         let step = self.step_of(job, number)?;
         self.check_no_damage(job)?;
-        let Some(step) = step.filter(|step| step.row.name == new.name) else {
+        let Some(mut step) = step.filter(|step| step.row.name == new.name) else {
             return Ok(StepStored::Refused(format!(
                 "the job has no step {:?} with number {number}",
                 new.name
@@ -22,6 +22,12 @@ impl Transaction<'_> {
         match new.action {
             StepAction::Cancel(_) if is_open => self.cancel_wait(job, step),
             StepAction::Receive(_) if is_open && !step.row.is_pending() => self.receive(job, &step, new),
+            StepAction::Read(_) if self.is_ending_call(job, &step.row)? => {
+                // A handler that is running polls its calls, and has to wait as a suspended one does.
+                step.edit().state = StepState::Pending;
+                step.edit().ended_at = None;
+                Ok(StepStored::Found(step, None))
+            }
             _ => self.found(job, step),
         }
     }

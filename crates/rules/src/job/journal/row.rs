@@ -8,7 +8,7 @@ use crate::job::limits::{
     JOURNAL_BYTES_MAX, JOURNAL_STEPS_MAX, OUTPUT_BYTES_MAX, REPLAY_BYTES_MAX, STEP_OVERHEAD_BYTES,
 };
 use crate::job::model::row::is_default;
-use crate::job::{CallProgress, JobRow, Span};
+use crate::job::{CallProgress, JobRow, Source, Span};
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
 
@@ -360,6 +360,14 @@ impl JobRow {
             .chain(self.source_journal())
             .map(|journal| journal.bytes + journal.outcome_bytes)
             .sum()
+    }
+}
+
+impl Source {
+    /// Returns the size of the parsed input that a copy for `on_failure` keeps; 0 if it has none.
+    #[must_use]
+    pub fn input_bytes(&self) -> u32 {
+        self.journal.as_ref().filter(|_| self.reason.is_some()).map_or(0, |journal| journal.input_bytes)
     }
 }
 

@@ -61,6 +61,8 @@ pub struct NewStep {
     pub order: Option<u32>,
     /// JSON that only workers interpret.
     pub replay: Option<Arc<str>>,
+    /// See [`JobTarget::outage`].
+    pub outage: Option<bool>,
 }
 
 /// The outcome for one [`NewStep`].

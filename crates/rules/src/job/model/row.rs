@@ -7,7 +7,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
-use crate::job::declaration::{Declaration, Pass, SettingSet};
+use crate::job::declaration::{Declaration, Pass, QueueOptions, SettingSet};
 use crate::job::model::settings::SparseSettings;
 use crate::job::{
     Aside, BatchPlace, Breakers, Caller, CircuitBreaker, CountedStart, Dedup, FlowPlace, JobGroup, JobId,
@@ -81,6 +81,9 @@ pub struct JobRow {
     /// The start of the throttle window that it occupies.
     #[serde(skip_serializing_if = "is_default")]
     pub throttled_at: Option<Timestamp>,
+    /// The task whose own window that is, if it has no key.
+    #[serde(skip_serializing_if = "is_default")]
+    pub throttled_task: Option<Box<str>>,
     /// The concurrency key.
     #[serde(skip_serializing_if = "is_default")]
     pub group: Option<JobGroup>,
@@ -90,6 +93,9 @@ pub struct JobRow {
     /// The settings that its sender gave, which no declaration changes.
     #[serde(skip_serializing_if = "is_default")]
     pub own: SettingSet,
+    /// Those of them that the sender took from its own copy of the task's declaration, if it said so.
+    #[serde(skip_serializing_if = "is_default")]
+    pub declared: Option<SettingSet>,
     /// The task that its payload names.
     #[serde(skip_serializing_if = "is_default")]
     pub task: Option<Box<str>>,
@@ -162,6 +168,9 @@ pub struct JobRow {
     /// Why it has no output, if its worker could not store one.
     #[serde(skip_serializing_if = "is_default")]
     pub output_error: Option<Box<str>>,
+    /// Whether its result is an explicit null, which has no stored output either.
+    #[serde(skip_serializing_if = "is_default")]
+    pub null_output: bool,
     /// The job of which it is a dead letter or a notification.
     #[serde(skip_serializing_if = "is_default")]
     pub source: Option<Box<Source>>,
@@ -245,6 +254,21 @@ pub struct JobRow {
     /// Why a fetch has set it aside. This applies only while it is due.
     #[serde(skip_serializing_if = "is_default")]
     pub aside: Option<Aside>,
+    /// When its worker first reported a failure as an outage.
+    #[serde(skip_serializing_if = "is_default")]
+    pub outage_since: Option<Timestamp>,
+    /// The digest of its payload, if the policy lets one job without a key stand for another.
+    #[serde(skip_serializing_if = "is_default")]
+    pub payload_digest: Option<u64>,
+    /// Whether it is queued beside the holder of the empty key, because a call needs its own result.
+    #[serde(skip_serializing_if = "is_default")]
+    pub waits_for_key: bool,
+    /// When a failed job stopped blocking its FIFO key, if it was then the last in line.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unblocked_at: Option<Timestamp>,
+    /// See [`crate::job::NewJob::send_id`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub send_id: Option<JobId>,
 }
 
 impl JobRow {
@@ -257,7 +281,8 @@ impl JobRow {
 
     /// Returns the size of its texts that can be long.
     pub(crate) fn text_bytes(&self) -> u64 {
-        let texts = [&self.key, &self.output_error, &self.task, &self.trace_context].into_iter().flatten();
+        let texts = [&self.key, &self.output_error, &self.task, &self.throttled_task, &self.trace_context];
+        let texts = texts.into_iter().flatten();
         let caller = self.caller.iter().flat_map(|caller| [&caller.queue, &caller.name]);
         texts.chain(caller).map(|text| text.len() as u64).sum()
     }
@@ -324,13 +349,19 @@ pub struct Source {
     /// Why it had no output, if its worker could not store one.
     #[serde(default, skip_serializing_if = "is_default")]
     pub output_error: Option<Box<str>>,
+    /// Whether its result was an explicit null.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub null_output: bool,
+    /// The options of the call that sent it, for a redrive. `None` if they are unknown.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) given: Option<Box<QueueOptions>>,
     /// Whether that job has been retried, so that this dead letter cannot be redriven.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retried: bool,
     /// That job's creation order if it was debounced, so that a redrive can find newer jobs after it is deleted.
     #[serde(default, skip_serializing_if = "is_default")]
     pub debounced_at: Option<Sequence>,
-    /// A copy of that job's steps and signals, for a redrive.
+    /// A copy of that job's steps and signals for a redrive, or of its parsed input alone for `on_failure`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub journal: Option<Box<Journal>>,
     /// A copy of its stream, if it has those.

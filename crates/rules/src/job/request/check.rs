@@ -154,6 +154,10 @@ pub(in crate::job) fn check_target(action: JobAction, target: &JobTarget) -> Res
         let limit = "none, unless the job completes without an output";
         return Err(Rejection::out_of_range("output_error", "set", limit));
     }
+    if target.null_output && (!completes || target.output.is_some() || target.output_error.is_some()) {
+        let limit = "false, unless the job completes without output and output_error";
+        return Err(Rejection::out_of_range("null_output", true, limit));
+    }
     if target.delay.is_some() && !matches!(action, JobAction::Fail | JobAction::Release) {
         return Err(Rejection::out_of_range("delay", "set", "none, because the job does not run again"));
     }
@@ -271,6 +275,9 @@ impl Core {
                 "missing",
                 "a key, because dedup_window is set",
             ));
+        }
+        if job.send_id.is_some() && job.id.is_none() {
+            return Err(Rejection::out_of_range("id", "missing", "an ID, because send_id is set"));
         }
         job.check_debounce(queue.policy)?;
         check_group(job.group.as_ref())?;

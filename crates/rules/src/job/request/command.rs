@@ -254,6 +254,13 @@ pub struct NewJob {
     pub group: Option<JobGroup>,
     /// Overrides of the queue's settings.
     pub options: JobOptions,
+    /// Those of the options that come from the sender's copy of the task's declaration. A manual retry or a redrive then
+    /// replaces them, and keeps the others. Default: unknown, so a retry keeps all and a redrive none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub declared_options: Option<SettingSet>,
+    /// Identifies the send, so that its repeat is reported as created and not as a duplicate. It needs `id`.
+    #[serde(skip)]
+    pub send_id: Option<JobId>,
     /// The sender's trace context, such as a W3C `traceparent`; at most 16 entries and 8 KiB.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub trace_context: BTreeMap<String, String>,
@@ -341,6 +348,8 @@ pub struct Fetch {
     pub ignores_cancellations: bool,
     /// Whether the worker replays failed steps. If not, it gets no job that depends on one. Default: `false`.
     pub replays_failures: bool,
+    /// Whether a fetch that a rate limit leaves empty returns [`crate::job::JobOutcome::Limited`]. Default: `false`.
+    pub reports_limit: bool,
 }
 
 impl Default for Fetch {
@@ -359,6 +368,7 @@ impl Default for Fetch {
             worker: None,
             ignores_cancellations: false,
             replays_failures: false,
+            reports_limit: false,
         }
     }
 }
@@ -410,6 +420,10 @@ pub struct JobTarget {
     pub output: Option<Box<str>>,
     /// Why a job that completes has no output; 1 to 1,024 bytes.
     pub output_error: Option<Box<str>>,
+    /// Whether the result of a job that completes without an output is an explicit null.
+    pub null_output: bool,
+    /// Whether a failure means an outage. Default: the circuit breaker compares its error with those of other jobs.
+    pub outage: Option<bool>,
     /// When the job runs again after a failure or a release, instead of after its retry delay or at once.
     pub delay: Option<Span>,
     /// The numbers of the sleeps and waits for which a released job is suspended, until one of them ends.
@@ -537,6 +551,8 @@ pub struct Redrive {
     pub destination: Option<Box<str>>,
     /// Lets each failed job go on blocking its FIFO key.
     pub keep_blocked: bool,
+    /// Drops the options that were given when a task's job was sent.
+    pub reset_options: bool,
     /// Reports the result without changing anything.
     pub validate_only: bool,
 }

@@ -119,6 +119,7 @@ impl Core {
         let mut transaction = Transaction::new(self, stamp);
         let result = work(&mut transaction).and_then(|value| {
             transaction.write_batches()?;
+            transaction.write_unblocked_keys()?;
             transaction.write_calls().map(|()| value)
         });
         let charge = transaction.charge;

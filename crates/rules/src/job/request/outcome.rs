@@ -11,7 +11,7 @@ use crate::job::statistics::Sample;
 use crate::job::{
     BreakerView, ChildPage, Declared, GroupCounts, JobBatchView, JobId, JobNews, JobQueueRow, JobReport,
     JobRow, JobState, LimitSettings, LimitView, MemberCounts, Members, Policy, RateLimit, ScheduleRow,
-    Searched, Signalled, StepPage, StepStored,
+    Searched, Signalled, Span, StepPage, StepStored,
 };
 use crate::queue::{DeliveryRow, LeaseRef, MessageContent, QueueView};
 use crate::time::Timestamp;
@@ -47,6 +47,8 @@ pub enum JobOutcome {
     Groups(Vec<(Box<str>, GroupCounts)>),
     /// Singleton keys, sorted.
     Keys(Vec<Box<str>>),
+    /// No job was leased, and a rate limit admits none for this long.
+    Limited(Span),
     /// Named limits, sorted by name.
     Limits(Vec<LimitView>),
     /// Jobs of a flow.
@@ -101,6 +103,8 @@ pub struct JobView {
     pub worker: Option<Box<str>>,
     /// The members of the batch of which it is the final job.
     pub batch_counts: Option<Box<MemberCounts>>,
+    /// Whether a fetch has leased it to continue an attempt.
+    pub is_resumed: bool,
     pub(in crate::job) is_scoped_by_queue: bool,
 }
 

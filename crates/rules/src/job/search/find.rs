@@ -40,7 +40,7 @@ impl Transaction<'_> {
         let report = if outputs { self.report_of(&job)? } else { None };
         let batch_counts = self.batch_before(&job)?.map(|batch| Box::new(batch.counts()));
         let is_scoped_by_queue = job.is_scoped_by_queue();
-        let Job { queue, row, delivery, .. } = job;
+        let Job { queue, row, delivery, is_resumed, .. } = job;
         Ok(JobView {
             worker: self.core.jobs.holders.worker_of(delivery.sequence).map(Worker::name),
             row,
@@ -51,6 +51,7 @@ impl Transaction<'_> {
             source_output: source_output?,
             report,
             batch_counts,
+            is_resumed,
             is_scoped_by_queue,
         })
     }

@@ -46,8 +46,12 @@ impl Transaction<'_> {
         let data = update.data.as_ref().and_then(Option::as_deref);
         check_copies("data", data, jobs.len())?;
         self.charge_copies(data, jobs.len());
-        let ids =
-            self.each(jobs, |transaction, job| transaction.update_one(&job, update).map(|()| job.row.id))?;
+        let ids = self.each(jobs, |transaction, mut job| {
+            if update.upsert {
+                job.mark_shared();
+            }
+            transaction.update_one(&job, update).map(|()| job.row.id)
+        })?;
         self.check_quotas()?;
         Ok(JobOutcome::Affected(ids, None))
     }

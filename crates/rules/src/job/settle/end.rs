@@ -14,6 +14,7 @@
 //! | Children | They are released, or follow their `on_parent_failure`. |
 //! | Its batch | Its counts follow from the job's state too, and its final job from them. |
 //! | Its handler | It is aborted if a client other than its worker ended the attempt; see [`Transaction::transition`]. |
+//! | The jobs that clean up after it | They wait for its [remnants](crate::job::worker::remnants). |
 //!
 //! A queue's deletion is one write for any number of jobs. It reaches the same dependents through `forget_jobs_of` and
 //! the sweep of its entries.
@@ -112,8 +113,9 @@ impl Transaction<'_> {
             }
             End::Deleted | End::Expired | End::Redriven => {
                 let answered = self.answer_callers(job, end);
-                self.erase(job).and(answered)?;
-                return self.notify_failure(job, end.failure_reason(), None).map(|()| true);
+                // The failure handler gets a copy of the parsed input, which is about to be deleted.
+                let notified = self.notify_failure(job, end.failure_reason(), None);
+                return self.erase(job).and(answered).and(notified).map(|()| true);
             }
             End::Failed(error) => {
                 next = job.with_failure(error);

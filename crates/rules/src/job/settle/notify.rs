@@ -32,6 +32,7 @@ impl Transaction<'_> {
         self.mark_as_copy(job, &mut copy, state, None, output);
         if state.is_none() {
             copy.keep_cost_of(job);
+            copy.keep_given_options_of(job);
             copy.edit().batch = job.row.batch_place().map(Box::new);
             copy.edit().caller.clone_from(&job.row.caller);
             self.copy_history(job, &mut copy)?;
@@ -75,6 +76,8 @@ impl Transaction<'_> {
         copy.configure_as(task.or_else(|| job.row.task.clone()), false);
         self.start(&mut copy, self.now);
         self.mark_as_copy(job, &mut copy, Some(state), reason, error);
+        self.keep_input(job, &mut copy)?;
+        self.follow_end(job.name(), copy.name());
         self.admit_copy(copy, &payload)
     }
 
@@ -112,6 +115,8 @@ impl Transaction<'_> {
             retry_count: job.retry_count(),
             output_bytes: output.map_or(0, str::len) as u64,
             output_error: job.row.output_error.clone(),
+            null_output: job.row.null_output,
+            given: None,
             retried: false,
             debounced_at: job.row.debounced.then_some(job.delivery.entered),
             journal: None,

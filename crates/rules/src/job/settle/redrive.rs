@@ -1,4 +1,5 @@
-//! Replaces dead letters with new jobs, which get the current settings and policy of their destination.
+//! Replaces dead letters with new jobs, which get the current settings and policy of their destination. A task's job that
+//! returns to its own queue keeps the options of the call that sent it.
 
 use std::sync::Arc;
 
@@ -59,9 +60,7 @@ impl Transaction<'_> {
             job.dead_letter_source().is_none_or(|source| self.core.reach.contains(&source.queue));
         let destination = destination.filter(|name| reaches_source && self.core.reach.contains(name));
         match destination.and_then(|name| self.core.job_queue(name).ok()) {
-            Some(destination) => {
-                self.redrive_one(job, failed.as_ref(), destination, redrive.keep_blocked).map(Some)
-            }
+            Some(destination) => self.redrive_one(job, failed.as_ref(), destination, redrive).map(Some),
             None => Ok(Some(Redriven::Unroutable)),
         }
     }
@@ -72,10 +71,20 @@ impl Transaction<'_> {
         job: &Job,
         failed: Option<&Job>,
         destination: &Arc<JobQueueRow>,
-        keep_blocked: bool,
+        redrive: &Redrive,
     ) -> Step<Redriven> {
         let (mut copy, payload) = self.draft_copy(destination, job);
         copy.keep_cost_of(job);
+        let source = job
+            .dead_letter_source()
+            .filter(|source| self.core.number_of(&source.queue) == Some(destination.queue));
+        if let Some(given) = source.and_then(|source| source.given.as_deref())
+            && !redrive.reset_options
+            && copy.is_of_declared_task()
+        {
+            copy.configure_with(given);
+            self.start(&mut copy, self.now);
+        }
         self.copy_history(job, &mut copy)?;
         self.inherit_journal(job, &mut copy)?;
         self.inherit_stream(job, &mut copy)?;
@@ -91,7 +100,7 @@ impl Transaction<'_> {
             self.follow_heir(&copy)?;
             let predecessor = self.leave_batch(predecessor)?;
             let job = if failed.is_some() {
-                self.replace_failed(&predecessor, &copy, keep_blocked)?;
+                self.replace_failed(&predecessor, &copy, redrive.keep_blocked)?;
                 job
             } else {
                 &predecessor

@@ -71,6 +71,10 @@ impl Appender {
         number
     }
 
+    pub(super) fn discard_try(&mut self, failed: &ChunkOrigin) {
+        self.discard(|origin| origin == failed);
+    }
+
     fn discard_tries(&mut self, step: (&str, u32), before: u32) {
         self.discard(|origin| match origin {
             ChunkOrigin::After(_) | ChunkOrigin::Overflow(_) => false,

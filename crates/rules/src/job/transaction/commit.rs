@@ -44,6 +44,7 @@ impl Core {
         for (queue, tally) in writes.tallies {
             self.count_tally(queue, tally, stamp);
         }
+        self.update_remnants(writes.remnants);
         for (queue, before) in writes.cancels {
             self.set_cancel_before(queue, Some(before));
         }
@@ -114,6 +115,7 @@ impl Core {
                     self.check_failed_jobs(number, stamp);
                 }
             }
+            Tally::KeyFreed(key, job) => self.jobs.freed_keys.push((self.name_of(number), key, job)),
             Tally::LimitUsedUntil(limit, at) => self.tasks.add_at(Task::Limit(limit), at),
             Tally::Prolonged(lease, since) => self.claims.note_held(lease, number, since),
             Tally::Scheduled(job, state) => self.note_scheduled_end(number, &job, state),
@@ -122,6 +124,7 @@ impl Core {
                 // A job that the same command deletes changes no row, so nothing else would store its counts.
                 self.touch_counters_of(number);
             }
+            Tally::TimedOut(worker, job) => self.note_timed_out(&worker, (number, job)),
             Tally::Undone => counters.total_undone += 1,
             Tally::Unguarded(failure) => self.note_unguarded(number, &failure),
         }

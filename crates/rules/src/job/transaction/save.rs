@@ -50,7 +50,7 @@ impl Job {
     fn unique_classes(&self) -> &'static [&'static str] {
         use JobState::{Active, Created, Failed, Retry};
         match (self.queue.policy, self.state()) {
-            _ if self.row.detached => &[],
+            _ if self.row.detached || self.row.waits_for_key => &[],
             (Policy::Short | Policy::Stately, Created) => &["created"],
             (Policy::Stately, Retry) => &["retry"],
             (Policy::Singleton, Active) if planted!(SingletonRunsTwice) => &[],
@@ -71,12 +71,8 @@ impl Job {
         let mut entries = Vec::new();
         entries.extend(self.dedup_entry().map(|key| (key, Some(RefusalReason::DuplicateKey))));
         entries.extend(self.debounce_entry().map(|key| (key, None)));
-        if let Some(window) = self.row.throttled_at.filter(|_| state != JobState::Cancelled) {
-            entries.push((
-                JobKey::unique(queue, window.as_millis(), self.key()),
-                Some(RefusalReason::Throttled),
-            ));
-        }
+        entries.extend(self.unblocked_entry().map(|key| (key, None)));
+        entries.extend(self.throttle_entry().map(|key| (key, Some(RefusalReason::Throttled))));
         entries.extend(
             self.unique_classes().iter().map(|class| (self.unique(class), Some(RefusalReason::Policy))),
         );
@@ -168,6 +164,7 @@ impl Transaction<'_> {
         if let Some(old) = old {
             self.notify_viewers(old, new);
             self.follow_claims(old, new);
+            self.note_if_unblocked(old, new);
         }
         self.recount_batch(old, new).map(|()| None)
     }

@@ -139,7 +139,9 @@ impl Transaction<'_> {
             return Ok(());
         }
         let mut chunks = Vec::new();
-        for gap in new.chunks.iter().map(|chunk| NewChunk { data: None, origin: chunk.origin.clone() }) {
+        for gap in
+            new.chunks.iter().map(|chunk| NewChunk { data: None, origin: chunk.origin.clone(), ..*chunk })
+        {
             if !chunks.contains(&gap) {
                 chunks.push(gap);
             }

@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use crate::id::QueueNumber;
 use crate::job::transaction::Job;
+use crate::job::worker::remnants::Cause;
 use crate::job::worker::{RENEWAL_TIMEOUT, STOPPING_MAX, Watch, Worker, WorkerId};
 use crate::job::{JobGroup, JobRow, JobWhy, Policy};
 use crate::state::{Core, Task};
 use crate::time::Timestamp;
 
 /// How often places are checked for a timeout or a missing worker.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Place {
@@ -66,12 +67,14 @@ impl Core {
     pub(crate) fn keep_place(&mut self, worker: Worker, queue: QueueNumber, number: u64, job: Arc<JobRow>) {
         let now = self.environment.stamp;
         if self.hears_cancellations(worker.id, queue, now) {
-            self.jobs.places.kept.insert((queue, number), Place { worker, job, since: now });
+            let place = Place { worker, job, since: now };
+            self.begin_remnant(Cause::Aborted(queue, number), (queue, place.job.id), Some(place.why()));
+            self.jobs.places.kept.insert((queue, number), place);
             self.tasks.add_at(Task::Stopping, now.plus(CHECK_INTERVAL));
         }
     }
 
-    fn hears_cancellations(&self, worker: WorkerId, queue: QueueNumber, now: Timestamp) -> bool {
+    pub(super) fn hears_cancellations(&self, worker: WorkerId, queue: QueueNumber, now: Timestamp) -> bool {
         let roster = &self.jobs.roster;
         if roster.watches(worker, queue) {
             roster.get(worker).is_some_and(|own| own.hears_cancellations && now < own.missing_at)
@@ -97,22 +100,25 @@ impl Core {
                 && (!core.hears_cancellations(worker, queue, now)
                     || is_seen && !watched.any(|own| own.stopping.contains(&place.job.id)))
         });
+        self.note_listed_handlers(watch, now);
     }
 
-    /// Frees the places whose workers are missing or have taken too long.
+    /// Frees the places, and ends the remnants, whose workers are missing or have taken too long.
     pub(crate) fn free_overdue_places(&mut self, now: Timestamp) {
         self.free_places(|core, (queue, _), place| {
             now.since(place.since) >= STOPPING_MAX || !core.hears_cancellations(place.worker.id, queue, now)
         });
-        if !self.jobs.places.kept.is_empty() {
+        self.end_overdue_remnants(now);
+        if !self.jobs.places.kept.is_empty() || !self.jobs.remnants.is_empty() {
             self.tasks.add_at(Task::Stopping, now.plus(CHECK_INTERVAL));
         }
     }
 
     fn free_places(&mut self, is_free: impl Fn(&Self, (QueueNumber, u64), &Place) -> bool) {
         let freed = self.jobs.places.kept.iter().filter(|(key, place)| is_free(self, **key, place));
-        for key @ (queue, _) in freed.map(|(key, _)| *key).collect::<Vec<_>>() {
+        for key @ (queue, number) in freed.map(|(key, _)| *key).collect::<Vec<_>>() {
             self.jobs.places.kept.remove(&key);
+            self.end_remnant(Cause::Aborted(queue, number));
             self.recheck_fetches(queue);
         }
     }

@@ -55,5 +55,6 @@ pub(crate) fn related(job: &FlowMember) -> response::RelatedJob {
         state: variant(job.state),
         output: job.output.as_deref().map(Json::new),
         output_error: text(job.row.output_error.as_deref()),
+        null_output: job.row.null_output.then_some(true),
     }
 }

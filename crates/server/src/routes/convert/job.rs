@@ -82,6 +82,7 @@ pub(crate) fn fetched(queue: &str, view: &JobView, metadata: bool) -> Fetched {
         has_input: row.has_input().then_some(true),
         step_scope: view.step_scope(queue),
         lease_generation: generation_of(view),
+        resumed: view.is_resumed.then_some(true),
         batch_id: row.batch_place().map(|place| uuid(place.batch())),
         batch_counts: view.batch_counts.as_deref().copied().map(counts),
         caller: row.called_by().map(caller),
@@ -111,6 +112,7 @@ pub(crate) fn job(queue: &str, view: &JobView) -> response::Job {
         has_input: row.has_input().then_some(true),
         step_scope: view.step_scope(queue),
         lease_generation: generation_of(view),
+        resumed: view.is_resumed.then_some(true),
         batch_id: row.batch_place().map(|place| uuid(place.batch())),
         batch_counts: view.batch_counts.as_deref().copied().map(counts),
         caller: row.called_by().map(caller),
@@ -139,6 +141,7 @@ pub(crate) fn job(queue: &str, view: &JobView) -> response::Job {
         on_parent_failure: on_parent_failure.filter(|own| *own != OnParentFailure::Block).map(variant),
         output: view.output.as_deref().map(Json::new),
         output_error: text(row.output_error.as_deref()),
+        null_output: row.null_output.then_some(true),
         source: row.source.as_ref().map(|own| source(own, view.source_output.as_deref())),
         root_id: row.root.map(uuid),
         redriven_as: row.redriven_as().map(successor),
@@ -159,6 +162,8 @@ fn source(source: &Source, output: Option<&str>) -> response::JobSource {
         reason: source.reason.map(variant),
         output: output.map(Json::new),
         output_error: text(source.output_error.as_deref()),
+        null_output: source.null_output.then_some(true),
+        has_input: (source.input_bytes() > 0).then_some(true),
     }
 }
 

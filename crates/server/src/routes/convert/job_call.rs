@@ -66,6 +66,7 @@ fn child(index: u32, row: &ChildRow) -> JobChild {
         state: variant(row.state),
         output: row.output.as_deref().map(Json::new),
         output_error: text(row.output_error.as_deref()),
+        null_output: row.null_output.then_some(true),
         existing: row.existing.then_some(true),
         start_time: time(row.started_at),
         end_time: row.ended_at.map(time),

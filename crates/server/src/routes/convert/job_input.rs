@@ -12,6 +12,7 @@ use millpond_rules::job::{
 };
 use millpond_rules::time::Timestamp;
 
+use super::job_declaration::settings;
 use crate::error::ApiError;
 
 pub(crate) fn span(value: &Parsed<'_>) -> Option<Span> {
@@ -153,7 +154,15 @@ pub(crate) fn new_job(body: &Parsed<'_>) -> Result<NewJob, ApiError> {
     job.dedup_window = span(body.get("dedup_window"));
     job.group = group(body.get("group"));
     job.options = options(body);
+    job.declared_options = body.get("declared_options").change(|names| Some(settings(names))).flatten();
     job.trace_context = strings(body.get("trace_context")).unwrap_or_default();
+    Ok(job)
+}
+
+/// Converts a job of a request that takes `send_id`.
+pub(crate) fn repeatable_job(body: &Parsed<'_>) -> Result<NewJob, ApiError> {
+    let mut job = new_job(body)?;
+    job.send_id = job_id(body.get("send_id"));
     Ok(job)
 }
 
@@ -176,7 +185,7 @@ pub(crate) fn flow(jobs: &[Parsed<'_>]) -> Result<Vec<FlowJob>, ApiError> {
         };
         let mut flow = FlowJob::default();
         flow.queue = body.get("queue").boxed().unwrap_or_default();
-        flow.job = new_job(body)?;
+        flow.job = repeatable_job(body)?;
         flow.name = body.get("ref").boxed();
         flow.on_parent_failure = on_parent_failure(body).unwrap_or_default();
         flow.parents = body
@@ -198,6 +207,7 @@ pub(crate) fn fetch(body: &Parsed<'_>) -> Result<Fetch, ApiError> {
     fetch.grace = span(body.get("grace")).unwrap_or_default();
     fetch.settled_by_sql = body.get("settled_by_sql").flag();
     fetch.ignores_cancellations = body.get("ignores_cancellations").flag();
+    fetch.reports_limit = body.get("include_limit_delay").flag();
     fetch.worker = match (super::worker::identity(body.get("worker")), body.get("fetch_number").number()) {
         (None, None) => None,
         (None, Some(_)) => return Err(InputError::missing("worker".to_owned()).into()),
@@ -262,6 +272,7 @@ fn target(job: &Parsed<'_>, output: Option<Box<str>>) -> JobTarget {
 fn completion(job: &Parsed<'_>) -> JobTarget {
     let mut target = target(job, job.get("output").boxed());
     target.output_error = job.get("output_error").boxed();
+    target.null_output = job.get("null_output").flag();
     target
 }
 
@@ -308,6 +319,7 @@ pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
         }
         if matches!(action, Fail | FailTerminal) {
             target.failed_step = job.get("failed_step").number();
+            target.outage = job.get("outage").boolean();
         }
         if action == Release {
             target.resume_after = span(job.get("resume_after"));

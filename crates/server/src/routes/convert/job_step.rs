@@ -30,7 +30,8 @@ pub(crate) fn replays_failures(headers: &HeaderMap) -> bool {
 
 /// Refuses the fields of a step that contradict each other.
 fn check_fields(body: &Parsed<'_>) -> Result<(), ApiError> {
-    const NEEDS: [(&str, &[&str]); 5] = [
+    const NEEDS: [(&str, &[&str]); 6] = [
+        ("outage", &["error"]),
         ("final", &["error"]),
         ("exhausted", &["final"]),
         ("retry", &["error"]),
@@ -84,6 +85,7 @@ pub(crate) fn new_step(body: &Parsed<'_>) -> Result<NewStep, ApiError> {
         action: action(body),
         order: body.get("order").number(),
         replay: json(body.get("replay")),
+        outage: body.get("outage").boolean(),
     })
 }
 
@@ -129,6 +131,7 @@ pub(crate) fn list(page: &StepPage) -> JobStepList {
         steps: page.steps.iter().map(step).collect(),
         next_page_token,
         input: page.input.as_deref().map(Json::new),
+        source_input: page.source_input.as_deref().map(Json::new),
         linger: page.linger.map(value::span),
     }
 }

@@ -23,8 +23,9 @@ pub(super) fn chunk(item: &Parsed<'_>) -> NewChunk {
         },
         None => ChunkOrigin::After(item.get("after").number().unwrap_or(0)),
     };
-    let is_gap = *item.get("dropped") != Parsed::Absent;
-    NewChunk { data: item.get("data").boxed().or_else(|| (!is_gap).then(|| "null".into())), origin }
+    let discards = item.get("discard").flag();
+    let has_value = *item.get("dropped") == Parsed::Absent && !discards;
+    NewChunk { data: item.get("data").boxed().or_else(|| has_value.then(|| "null".into())), origin, discards }
 }
 
 pub(crate) fn followed(job: &Parsed<'_>) -> FollowedJob {
@@ -82,10 +83,11 @@ fn event(cursor: FollowCursor, event: JobEvent) -> response::JobEvent {
         JobEvent::Progress(progress) => {
             response::JobEvent { progress: Some(Json::new(&progress)), ..bare(JobEventType::Progress) }
         }
-        JobEvent::Result { state, output, output_error } => response::JobEvent {
+        JobEvent::Result { state, output, output_error, null_output } => response::JobEvent {
             state: Some(variant(state)),
             output: output.as_deref().map(Json::new),
             output_error: output_error.map(String::from),
+            null_output: null_output.then_some(true),
             ..bare(JobEventType::Result)
         },
         JobEvent::State { state, attempt, waiting_for, start_at } => response::JobEvent {

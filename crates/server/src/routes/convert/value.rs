@@ -16,7 +16,7 @@ pub(crate) fn at(time: Timestamp) -> String {
     time::render(time.as_millis())
 }
 
-pub(super) fn span(span: Span) -> response::Span {
+pub(crate) fn span(span: Span) -> response::Span {
     response::Span(span.duration())
 }
 

@@ -126,7 +126,7 @@ impl World {
                 ChunkOrigin::Step { name: STEP.into(), occurrence: run.position(), tries: run.next_try() }
             };
             let data = (index == 0 || random.chance(900)).then(|| format!("{number}.{index:<width$}").into());
-            NewChunk { data, origin }
+            NewChunk { data, origin, discards: false }
         };
         self.report = NewReport {
             id: run.id,

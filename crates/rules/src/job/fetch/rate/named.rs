@@ -3,6 +3,7 @@
 //! Invariant: a job starts only if its cost fits in its window, which the commit of its lease updates.
 
 mod costs;
+mod delay;
 mod explain;
 mod gate;
 mod manage;

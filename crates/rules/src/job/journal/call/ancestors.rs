@@ -19,11 +19,12 @@ impl Job {
 
     /// Returns whether another job with its key can keep it from starting.
     pub(super) fn may_wait_for_key(&self) -> bool {
-        self.takes_turns_by_key() || self.row.debounced
+        self.takes_turns_by_key() || self.row.debounced || self.row.waits_for_key
     }
 
     fn holds_back(&self, child: &Job) -> bool {
-        let takes_turns = self.takes_turns_by_key() || self.row.debounced && child.row.debounced;
+        let takes_turns =
+            self.takes_turns_by_key() || self.row.debounced && child.row.debounced || child.row.waits_for_key;
         self.queue.queue == child.queue.queue
             && (self.row.id == child.row.id || takes_turns && self.row.key == child.row.key)
     }

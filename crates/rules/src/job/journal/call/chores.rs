@@ -209,10 +209,11 @@ impl Transaction<'_> {
         Ok(pending.get(done.len()).map(|(index, _)| *index).or(next))
     }
 
-    /// Returns whether a call created a job, and all that await it are cancelled. A debounced job may have another
-    /// sender's payload.
+    /// Returns whether a call created a job, no sender needs it, and all calls that await it are cancelled. A debounced
+    /// job may have another sender's payload.
     fn is_unwanted(&mut self, job: &Job) -> Step<bool> {
-        let Some(caller) = job.row.waiting_caller().filter(|_| !job.row.debounced) else { return Ok(false) };
+        let caller = job.row.waiting_caller().filter(|caller| !caller.is_shared && !job.row.debounced);
+        let Some(caller) = caller else { return Ok(false) };
         if self.stored_call(caller.call)?.is_none_or(|call| call.phase != CallPhase::Cancelled) {
             return Ok(false);
         }

@@ -20,7 +20,7 @@ pub(super) fn positions_in(list: Sequence) -> JobKey {
 }
 
 impl Job {
-    fn is_awaited(&self) -> bool {
+    pub(in crate::job) fn is_awaited(&self) -> bool {
         self.row.waiting_caller().is_some() || !self.row.wait_lists.is_empty()
     }
 
@@ -52,6 +52,12 @@ impl Transaction<'_> {
     ) -> Step<()> {
         if let Some(call) = self.edit_call(id)?.filter(|call| old.is_none() || index < call.progress.stored) {
             call.recount(index, old, &mut new);
+            let parent = call.parent;
+            if ChildState::UNSUCCESSFUL.contains(&new.state)
+                && let Some(queue) = self.core.number_of(&new.queue)
+            {
+                self.follow_child((queue, new.id), id, parent);
+            }
             self.put(outcome_key(id, index), Some(JobValue::Child(Arc::new(new))));
         }
         Ok(())
@@ -78,6 +84,7 @@ impl Transaction<'_> {
             ended_at: Some(self.now),
             output: output.map(Box::from),
             output_error: job.row.output_error.clone().filter(|_| state == ChildState::Completed),
+            null_output: job.row.null_output,
             ..self.pending_outcome(job)
         }
     }

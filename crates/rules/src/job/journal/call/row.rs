@@ -68,6 +68,9 @@ pub struct ChildRow {
     /// Why its output was not kept.
     #[serde(skip_serializing_if = "is_default")]
     pub output_error: Option<Box<str>>,
+    /// Whether its result is an explicit null.
+    #[serde(skip_serializing_if = "is_default")]
+    pub null_output: bool,
 }
 
 impl ChildRow {
@@ -186,6 +189,10 @@ impl CallRow {
         self.holders = self.holders.saturating_sub(1);
     }
 
+    pub(super) fn is_cancelling(&self) -> bool {
+        self.phase == CallPhase::Cancelled && self.pass_from.is_some()
+    }
+
     pub(super) fn is_erased(&self) -> bool {
         self.holders == 0 && self.progress.stored == 0
     }
@@ -273,6 +280,9 @@ pub struct Caller {
     /// Whether the call has its outcome, or follows another job, and so ignores this job's next end.
     #[serde(default, skip_serializing_if = "is_default")]
     pub settled: bool,
+    /// Whether a send was refused in the job's favour, so that it is not cancelled with the call.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_shared: bool,
 }
 
 impl JobRow {
@@ -282,7 +292,7 @@ impl JobRow {
         self.caller.as_deref().filter(|_| self.source.is_none())
     }
 
-    pub(super) fn waiting_caller(&self) -> Option<&Caller> {
+    pub(in crate::job) fn waiting_caller(&self) -> Option<&Caller> {
         self.called_by().filter(|caller| !caller.settled)
     }
 

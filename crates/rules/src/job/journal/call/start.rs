@@ -212,6 +212,7 @@ impl Transaction<'_> {
                 name: new.name.clone(),
                 depth: parent.depth() + 1,
                 settled: false,
+                is_shared: false,
             };
             let is_stored = index < call.stored && !planted!(ChildCreatedTwice);
             let old = if is_stored { transaction.outcome(call.id, index, new.jobs.len())? } else { None };
@@ -264,13 +265,21 @@ impl Transaction<'_> {
         {
             refusal = self.admit_or_debounce(&child, &payload, &new)?;
         }
+        if let Some(refusal) = refusal
+            && self.shares_empty_key(&child, call, caller, refusal)?
+        {
+            let name = self.core.name_of(queue.queue);
+            return Ok(Err(format!(
+                "its children in queue {name} would count as one job; give each a singleton key"
+            )));
+        }
+        if let Some(conflict) = refusal
+            && self.needs_own_run(&child, conflict)?
+        {
+            child.edit().waits_for_key = true;
+            refusal = self.admit_or_debounce(&child, &payload, &new)?;
+        }
         if let Some(refusal) = refusal {
-            if self.shares_empty_key(&child, call, caller, refusal)? {
-                let name = self.core.name_of(queue.queue);
-                return Ok(Err(format!(
-                    "its children in queue {name} would count as one job; give each a singleton key"
-                )));
-            }
             return self.await_instead(caller, queue, refusal.existing).map(Ok);
         }
         self.start_own(caller, child).map(Ok)
@@ -357,16 +366,24 @@ impl Transaction<'_> {
             _ => None,
         };
         let mut awaited = job.clone();
-        awaited.edit().caller = Some(Box::new(caller.clone()));
-        let saved = match action {
-            Some(action) => self.transition(&awaited, action, None).map(drop),
-            None => self.replace(&job, &awaited),
+        let is_shared = action.is_none() && job.row.called_by().is_some_and(|own| own.is_shared);
+        awaited.edit().caller = Some(Box::new(Caller { is_shared, ..caller.clone() }));
+        let save = |transaction: &mut Self, awaited: &Job| match action {
+            Some(action) => transaction.transition(awaited, action, None).map(drop),
+            None => transaction.replace(&job, awaited),
         };
+        let mut saved = save(self, &awaited);
+        if let Err(Stop::Rejected(Rejection::JobConflict(_, refusal))) = saved
+            && self.needs_own_run(&awaited, refusal)?
+        {
+            awaited.edit().waits_for_key = true;
+            saved = save(self, &awaited);
+        }
         if let Err(Stop::Rejected(Rejection::JobConflict(_, refusal))) = saved {
             return self.await_instead(caller, &job.queue, refusal.existing).map(Some);
         }
         saved?;
-        self.start_own(caller, job).map(Some)
+        self.start_own(caller, awaited).map(Some)
     }
 
     /// Returns the job of an outcome, or the one that continues it after redrives.

@@ -183,6 +183,7 @@ pub(crate) async fn redrive(
     redrive.destination = body.get("destination").boxed();
     redrive.validate_only = body.get("validate_only").flag();
     redrive.keep_blocked = body.get("keep_blocked").flag();
+    redrive.reset_options = body.get("reset_options").flag();
     // pg-boss accepts an empty filter.
     if !is_from_pg_boss_adapter(parts, &redrive) {
         containment::check_selective(filter.data.as_ref())?;

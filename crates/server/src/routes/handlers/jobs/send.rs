@@ -31,7 +31,8 @@ pub(crate) async fn send(
     let body = read(app, parts, body).await?;
     let (jobs, after) = {
         let body = request::SEND.parse(&body)?;
-        let jobs = body.get("jobs").items().iter().map(job_input::new_job).collect::<Result<_, _>>()?;
+        let jobs =
+            body.get("jobs").items().iter().map(job_input::repeatable_job).collect::<Result<_, _>>()?;
         (jobs, job_input::job_id(body.get("after")))
     };
     let queue = queue_of(target)?;
@@ -50,7 +51,8 @@ pub(crate) async fn publish(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let body = request::PUBLISH.parse(&body)?;
-    let (event, job) = (body.get("event").boxed().unwrap_or_default(), job_input::new_job(body.get("job"))?);
+    let (event, job) =
+        (body.get("event").boxed().unwrap_or_default(), job_input::repeatable_job(body.get("job"))?);
     let seed = job_input::job_id(body.get("id_seed"));
     if seed.is_some() && job.id.is_some() {
         return Err(job_input::excluded("id_seed", "job.id"));

@@ -20,7 +20,7 @@ use crate::http::combined::{is_combined, jobs_allowed};
 use crate::http::delivery::{Deliveries, ReceiptBody};
 use crate::http::extract::Target;
 use crate::request::Phases;
-use crate::routes::convert::value::uuids;
+use crate::routes::convert::value::{span, uuids};
 use crate::routes::convert::{job, job_input, job_step};
 use crate::routes::handlers::{JSON, json, respond};
 use crate::routes::in_place::in_place;
@@ -61,9 +61,13 @@ pub(crate) async fn fetch(
             () = shutdown.draining() => (None, None),
         }
     };
-    let jobs =
-        answer.iter().flat_map(|answer| &answer.outcome).map(|own| job::fetched(&queue, own, metadata));
-    let text = response::render(&JobsFetched { jobs: jobs.collect(), completed_ids: completed.map(uuids) });
+    let (jobs, limit_delay) =
+        answer.as_ref().map(|answer| &answer.outcome).map_or((&[][..], None), |(jobs, delay)| (jobs, *delay));
+    let text = response::render(&JobsFetched {
+        jobs: jobs.iter().map(|own| job::fetched(&queue, own, metadata)).collect(),
+        completed_ids: completed.map(uuids),
+        limit_delay: limit_delay.map(span),
+    });
     let Some(receipt) = answer.and_then(|answer| answer.receipt) else { return Ok(json(text)) };
     let deliveries = parts.extensions.get::<Deliveries>().cloned();
     let mut response = Response::new(Body::new(ReceiptBody::new(text.into(), receipt, deliveries)));

@@ -17,14 +17,14 @@ const HEADS_EXPLAINED: usize = 32;
 pub(in crate::job) struct Rooms(BTreeMap<(LimitNumber, Box<str>), u64>);
 
 impl Transaction<'_> {
-    fn load_all(&mut self, jobs: impl IntoIterator<Item = JobRef>) -> Step<Vec<Job>> {
+    pub(super) fn load_all(&mut self, jobs: impl IntoIterator<Item = JobRef>) -> Step<Vec<Job>> {
         let rows = self.each(jobs, |transaction, job| transaction.delivery(job.delivery))?;
         let jobs: Vec<_> = rows.into_iter().filter_map(|row| self.job_of(row?)).collect();
         jobs.iter().for_each(|job| self.prefetch_gate(job));
         Ok(jobs)
     }
 
-    fn first_ready_jobs(&mut self, queue: &JobQueueRow, most: usize) -> Step<Vec<Job>> {
+    pub(super) fn first_ready_jobs(&mut self, queue: &JobQueueRow, most: usize) -> Step<Vec<Job>> {
         let ready = IndexKey::start(queue.queue, JobIndex::Ready);
         let heads = self.scan(Included(&ready), &ready.end(), most)?;
         self.load_all(heads.iter().filter_map(|(_, head)| head.job()))

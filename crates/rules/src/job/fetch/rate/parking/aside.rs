@@ -150,6 +150,11 @@ impl Transaction<'_> {
         Ok(())
     }
 
+    /// Returns up to `most` of the jobs that wait for room in their group's window.
+    pub(in crate::job) fn aside_for_room(&mut self, queue: &JobQueueRow, most: usize) -> Step<Vec<JobRef>> {
+        self.refs(&prefix(queue, "group/room/"), None, most)
+    }
+
     pub(in crate::job) fn first_aside(&mut self, queue: &JobQueueRow) -> Step<Option<JobRef>> {
         self.first_ref(&prefix(queue, ""))
     }

@@ -1,0 +1,59 @@
+//! What follows when one job is to do the work of another that a key or a policy refuses.
+//!
+//! Invariant: a child that does a sender's work is not cancelled with its call. And a call does not get the result for another
+//! payload only because neither job has a key.
+
+use sha2::{Digest, Sha256};
+
+use crate::apply::Step;
+use crate::job::transaction::{Job, Transaction};
+use crate::job::{JobState, Policy, Refusal, RefusalReason};
+use crate::planted;
+
+impl Job {
+    pub(super) fn digest_payload(&mut self, data: &[u8]) {
+        let merges = matches!(self.queue.policy, Policy::Exclusive | Policy::Short | Policy::Stately);
+        let hash = (merges && self.row.key.is_none()).then(|| Sha256::digest(data));
+        self.edit().payload_digest =
+            hash.and_then(|hash| hash.first_chunk().copied()).map(u64::from_be_bytes);
+    }
+
+    /// Returns whether only a call needs it.
+    fn is_only_called(&self) -> bool {
+        self.row.waiting_caller().is_some_and(|caller| !caller.is_shared)
+    }
+
+    /// Notes that a sender needs it too, if a call has created it.
+    pub(super) fn mark_shared(&mut self) {
+        if self.is_only_called() && !planted!(SharedChildCancelled) {
+            self.edit().caller.iter_mut().for_each(|caller| caller.is_shared = true);
+        }
+    }
+}
+
+impl Transaction<'_> {
+    /// Notes that the job which refuses this one does its work. A refused child joins that job's wait list instead.
+    pub(in crate::job) fn share_with_sender(&mut self, refused: &Job, refusal: Refusal) -> Step<()> {
+        if refused.is_only_called() || refusal.reason == RefusalReason::Debounced {
+            return Ok(());
+        }
+        let existing = self.load_stored(&refused.queue, refusal.existing)?;
+        let Some(existing) = existing.filter(|job| job.state() <= JobState::Active && job.is_only_called())
+        else {
+            return Ok(());
+        };
+        let mut shared = existing.clone();
+        shared.mark_shared();
+        self.replace(&existing, &shared)
+    }
+
+    /// Returns whether a job that a call awaits must wait for the job that refuses it, and then run itself.
+    pub(in crate::job) fn needs_own_run(&mut self, job: &Job, refusal: Refusal) -> Step<bool> {
+        if refusal.reason != RefusalReason::Policy || job.row.key.is_some() || !job.is_awaited() {
+            return Ok(false);
+        }
+        let existing = self.load_stored(&job.queue, refusal.existing)?;
+        let digest = existing.and_then(|existing| existing.row.payload_digest);
+        Ok(digest.is_none() || digest != job.row.payload_digest)
+    }
+}
