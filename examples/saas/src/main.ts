@@ -46,6 +46,8 @@ console.log(`listening on http://127.0.0.1:${(server.address() as AddressInfo).p
 await new Promise((resolve) => process.on('SIGTERM', resolve).on('SIGINT', resolve))
 // Event streams would keep the server open. Their browsers resume on the next process.
 shutdown.abort()
+// So would a client that has stopped reading, or has opened a connection in advance.
+setTimeout(() => server.closeAllConnections(), 20_000).unref()
 await once(server.close(), 'close')
 await app.close()
 await db.$client.end()

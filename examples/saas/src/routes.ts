@@ -90,11 +90,11 @@ async function followStatement(tenantId: string, id: string, request: IncomingMe
     if (!job || ForTenant.parse(job.data).tenantId !== tenantId) return NOT_FOUND
   } catch (error) {
     if (!(error instanceof MillpondError && error.retryable)) throw error
-    // EventSource gives up on an error status, but reconnects after an empty stream.
+    // An outage is no error for the page, which reconnects after an empty stream.
     return new Response('', { headers: { 'content-type': 'text/event-stream' } })
   }
   const headers = new Headers({ 'last-event-id': String(request.headers['last-event-id'] ?? '') })
-  return writeStatement.job(id).eventsResponse({ headers, signal })
+  return writeStatement.job(id).eventsResponse({ url: request.url, headers, signal }, { maxMs: 20_000 })
 }
 
 export async function route(request: IncomingMessage, shutdown: AbortSignal): Promise<Reply> {
@@ -110,7 +110,7 @@ export async function route(request: IncomingMessage, shutdown: AbortSignal): Pr
   if (importer) return startImport(z.uuid().parse(importer), await json(request))
   const [, customer] = /^POST \/tenants\/([^/]+)\/statements$/.exec(line) ?? []
   if (customer) return startStatement(z.uuid().parse(customer))
-  const [, viewer, statementId, events] = /^GET \/tenants\/([^/]+)\/statements\/([^/]+)(\/events)?$/.exec(line) ?? []
+  const [, viewer, statementId, events] = /^GET \/tenants\/([^/]+)\/statements\/([^/]+)(\/events)?(?:\?.*)?$/.exec(line) ?? []
   if (viewer && events) return followStatement(viewer, z.uuid().parse(statementId), request, shutdown)
   if (viewer) return new Response(STATEMENT_PAGE, { headers: { 'content-type': 'text/html' } })
   const [, tenantId, task, id] = /^GET \/tenants\/([^/]+)\/jobs\/([^/]+)\/([^/]+)$/.exec(line) ?? []

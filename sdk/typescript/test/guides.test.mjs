@@ -3,7 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
+import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
+import { createServer } from 'node:http'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { format, promisify } from 'node:util'
@@ -80,8 +82,21 @@ follow('run-a-flow')
 follow('run-a-batch')
 follow('run-steps')
 follow('call-other-tasks')
-follow('follow-a-job')
 follow('serve-many-tenants')
+
+test('follow-a-job', { timeout }, async (t) => {
+  const { app, sendEvents } = await runProgram(t, read('follow-a-job'))
+  const job = await app.jobQueue('shout').send('hi')
+  const web = createServer((request, response) => sendEvents(app.task('shout').job(job.id), request, response))
+  await once(web.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => web.close())
+  const url = `http://127.0.0.1:${web.address().port}/events`
+  const events = await (await fetch(url)).text()
+  assert.match(events, /"data":"H"[^]*"data":"I"[^]*"type":"result"/)
+  const lastEventId = [...events.matchAll(/^id: (.*)/gm)].at(-1)[1]
+  assert.equal((await fetch(`${url}?${new URLSearchParams({ lastEventId })}`)).status, 204)
+  assert.equal((await fetch(url, { headers: { 'last-event-id': lastEventId } })).status, 204)
+})
 
 test('diagnose-a-stuck-queue', { timeout }, async () => {
   const page = read('diagnose-a-stuck-queue')

@@ -12,12 +12,13 @@ import pg from 'pg'
 import { env, offlineProject, platformArchive, run, sdkArchive } from '../support/archives.mjs'
 import { openPage } from '../support/browser.mjs'
 import { collect } from '../support/client.mjs'
+import { startHaproxy } from '../support/haproxy.mjs'
 import { startSecuredServer } from '../support/keys.mjs'
 import { blocks } from '../support/page.mjs'
 import { query, startPostgres } from '../support/postgres.mjs'
 import { halt, serversOf } from '../support/processes.mjs'
-import { binary, repository, temporaryDirectory } from '../support/server.mjs'
-import { eventually } from '../support/wait.mjs'
+import { binary, repository, startServer, temporaryDirectory } from '../support/server.mjs'
+import { beforeTimers, eventually } from '../support/wait.mjs'
 
 const project = temporaryDirectory()
 
@@ -35,7 +36,7 @@ before(async () => {
 /** Starts a process with the arguments of one of the example's npm scripts. */
 function startScript(t, script, variables) {
   const [, ...args] = JSON.parse(readFileSync(join(project, 'package.json'), 'utf8')).scripts[script].split(' ')
-  const child = spawn(process.execPath, args, { cwd: project, env: { ...env, ...variables, PORT: '0' } })
+  const child = spawn(process.execPath, args, { cwd: project, env: { ...env, PORT: '0', ...variables } })
   t.after(() => child.kill('SIGKILL'))
   const closed = once(child, 'close')
   const output = { stdout: '', stderr: '' }
@@ -55,6 +56,12 @@ async function start(t, databaseUrl, script = 'start', variables = {}) {
   }
   const resultOf = ({ job }) => eventually('the job completes', async () => (await request(job)).result)
   return { url, child, closed, output, request, resultOf }
+}
+
+async function assertShows(page, status, text) {
+  await page.locator('#status', { hasText: status }).waitFor()
+  await page.locator('#text', { hasText: text.slice(-9) }).waitFor()
+  assert.equal(await page.innerText('#text'), text)
 }
 
 test('the SaaS example type-checks', async () => {
@@ -185,11 +192,6 @@ test('the SaaS example shows a browser the same text after a reload, a server ki
   const [{ url, child, closed, request }, page] = await Promise.all([start(t, postgres.url), openPage(t)])
   const acme = await request('/tenants', { name: 'Acme', email: 'ada@example.com' })
   const other = await request('/tenants', { name: 'Other', email: 'bob@example.com' })
-  async function assertShows(status, text) {
-    await page.locator('#status', { hasText: status }).waitFor()
-    await page.locator('#text', { hasText: text.slice(-9) }).waitFor()
-    assert.equal(await page.innerText('#text'), text)
-  }
   const opening = 'You have 0 contacts. We have sent you'
 
   // The lock stops the handler in the middle of its second step.
@@ -198,21 +200,58 @@ test('the SaaS example shows a browser the same text after a reload, a server ki
   const statement = await request(`/tenants/${acme.id}/statements`, {})
   assert.equal((await request(`${statement.page.replace(acme.id, other.id)}/events`)).status, 404)
   await page.goto(url + statement.page)
-  await assertShows('active', opening)
+  await assertShows(page, 'active', opening)
   await page.reload()
-  await assertShows('active', opening)
+  await assertShows(page, 'active', opening)
 
   await halt(serversOf(child)[0], 'SIGKILL')
   const cancel =
     "select pg_cancel_backend(pid) from pg_stat_activity where wait_event_type = 'Lock' and query ~ 'count.*invoices'"
   await eventually('the step fails', async () => (await query(postgres.url, cancel)).length > 0)
   await lock.query('rollback')
-  await assertShows('completed', `${opening} 0 invoices.`)
+  await assertShows(page, 'completed', `${opening} 0 invoices.`)
   await page.reload()
-  await assertShows('completed', `${opening} 0 invoices.`)
+  await assertShows(page, 'completed', `${opening} 0 invoices.`)
   assert.match(await (await fetch(`${url}${statement.page}/events`)).text(), /"run":2/)
   child.kill('SIGTERM')
   assert.deepEqual(await closed, [0, null])
+})
+
+test("the SaaS example's web process stops while a viewer is open, whose page keeps its text behind a proxy", async (t) => {
+  const postgres = await startPostgres()
+  const server = await startServer({ databaseUrl: postgres.url })
+  const lock = new pg.Client(postgres.url)
+  t.after(() => Promise.all([lock.end(), server.stop()]).then(() => postgres.stop()))
+  const variables = { MILLPOND_URL: server.url }
+  const worker = startScript(t, 'worker', { ...variables, DATABASE_URL: postgres.url })
+  const [web, page] = await Promise.all([start(t, postgres.url, 'web', variables), openPage(t)])
+  const proxyUrl = await startHaproxy(t, web.url)
+  await eventually('the worker starts', () => worker.output.stdout)
+  const acme = await web.request('/tenants', { name: 'Acme', email: 'ada@example.com' })
+  const opening = 'You have 0 contacts. We have sent you'
+
+  // The lock stops the handler in the middle of its second step.
+  await lock.connect()
+  await lock.query('begin; lock table invoices')
+  const statement = await web.request(`/tenants/${acme.id}/statements`, {})
+  await page.goto(proxyUrl + statement.page)
+  await assertShows(page, 'active', opening)
+
+  const refused = page.waitForResponse((response) => response.status() >= 502)
+  web.child.kill('SIGTERM')
+  const exit = await beforeTimers(web.closed, 30_000)
+  assert.deepEqual({ exit, stderr: web.output.stderr }, { exit: [0, null], stderr: '' })
+  await refused
+  await assertShows(page, 'active', opening)
+
+  await lock.query('rollback')
+  await start(t, postgres.url, 'web', { ...variables, PORT: new URL(web.url).port })
+  await assertShows(page, 'completed', `${opening} 0 invoices.`)
+})
+
+test("the guide to following a job shows the SaaS example's page", () => {
+  const [shown] = blocks(readFileSync(join(repository, 'docs/guides/follow-a-job.md'), 'utf8'), 'html')
+  assert.ok(readFileSync(join(project, 'src/statement.html'), 'utf8').includes(shown))
 })
 
 test("the SaaS example runs on its README's sender key, send-only role and worker key", async (t) => {
