@@ -38,7 +38,9 @@ export async function eventsResponse(
   }
   checkDecoded(first)
   if (first?.done && !first.events?.length) return empty(204)
-  return new Response(bodyOf(connection, cursor, request, first, endAt), { headers: HEADERS })
+  // A stopping Node server goes on serving an open connection, on which the browser would resume for ever.
+  const headers = maxMs === undefined ? HEADERS : { ...HEADERS, connection: 'close' }
+  return new Response(bodyOf(connection, cursor, request, first, endAt), { headers })
 }
 
 /** A new `EventSource` can set only the query. It keeps that URL when it reconnects, so its header is the later ID. */

@@ -58,6 +58,12 @@ test('a response has no time limit by default', async () => {
   assert.deepEqual([viewer.text, open.size], [undefined, 1])
 })
 
+test('only a response with maxMs closes its connection, so that a stopping server gets no further request', async () => {
+  const { job } = start(() => RESULT)
+  const headerWith = async (options) => (await job.eventsResponse(REQUEST, options)).headers.get('connection')
+  assert.deepEqual([await headerWith({ maxMs: 20_000 }), await headerWith({})], ['close', null])
+})
+
 test('a response with a maxMs of 0 has the events so far', async () => {
   const { job } = start(() => ({ events: [{ id: 'one', type: 'chunk' }] }))
   const response = await job.eventsResponse(REQUEST, { maxMs: 0 })
