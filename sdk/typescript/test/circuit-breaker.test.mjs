@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
-import { test } from 'node:test'
+import { describe, test } from 'node:test'
 import { Millpond, TerminalError } from 'millpond'
 import { TestServer } from 'millpond/testing'
 
@@ -153,3 +153,114 @@ for (const [name, respond, error] of [
     assert.deepEqual([spec.circuitBreaker, status.breakers], [{ failures: 2, maxOpenMs: 3_600_000 }, undefined])
   })
 }
+
+class ProviderDown extends Error {}
+const OUTAGE = { outageOn: ProviderDown, circuitBreaker: true, concurrency: 4 }
+const numbers = (count) => [...Array(count).keys()]
+
+describe('errors that mean an outage', { concurrency: true }, () => {
+  for (const [name, ask] of Object.entries({
+    'a handler': (_, call) => call(),
+    'a step': (job, call) => job.step('ask', call),
+    'a step with retries': (job, call) => job.step('ask', call, { retries: 1, retryDelayMs: 0 })
+  })) {
+    test(`with outageOn, no job fails although every second one returns early: ${name}`, { timeout }, async (t) => {
+      let isDown = true
+      const failures = new Map()
+      const { app, task, events } = newTask(t, { ...OUTAGE, concurrency: 1 }, (number, job) => {
+        if (number % 2 === 0) return 'unsubscribed'
+        return ask(job, () => {
+          if (!isDown) return 'sent'
+          failures.set(number, (failures.get(number) ?? 0) + 1)
+          throw new ProviderDown(randomUUID())
+        })
+      })
+      const jobs = await app.enqueueAll(numbers(8).map((number) => task.prepare(number)))
+      await app.work()
+      const hasOutlastedRetries = (number) => number % 2 === 0 || failures.get(number) >= 2
+      await eventually('each job has failed more often than it may retry', () => numbers(8).every(hasOutlastedRetries))
+      isDown = false
+      const results = await Promise.all(jobs.map((job) => job.result()))
+      assert.deepEqual(
+        results,
+        numbers(8).map((number) => (number % 2 === 0 ? 'unsubscribed' : 'sent'))
+      )
+      assert.equal(events.includes('failed'), false)
+    })
+
+    test(`with outageOn, rows that always fail with another error never open it: ${name}`, { timeout }, async (t) => {
+      const breakers = []
+      const { app, task } = newTask(t, OUTAGE, async (_, job) => {
+        breakers.push(await breakerOf(task))
+        return ask(job, () => Promise.reject(new Error('the user was not found')))
+      })
+      const jobs = await app.enqueueAll(numbers(8).map((number) => task.prepare(number)))
+      await app.work()
+      for (const job of jobs) await assert.rejects(job.result(), { code: 'job_failed' })
+      assert.deepEqual([...breakers, await breakerOf(task)].filter(Boolean), [])
+    })
+  }
+
+  test(
+    'with outageOn, different errors of its class open the breaker, and a timeout does not',
+    { timeout },
+    async (t) => {
+      const options = { outageOn: [ProviderDown], retryLimit: 0, timeoutMs: 500, concurrency: 2 }
+      const { app, task } = newTask(t, options, (message, { signal }) =>
+        message ? Promise.reject(new AggregateError([new ProviderDown()], message)) : once(signal, 'abort')
+      )
+      await app.work()
+      for (const [messages, state] of [[[null, null]], [['refused', 'overloaded'], 'open']]) {
+        const jobs = await app.enqueueAll(messages.map((message) => task.prepare(message)))
+        for (const job of jobs) await assert.rejects(job.result(), { code: 'job_failed' })
+        assert.equal((await breakerOf(task))?.state, state)
+      }
+    }
+  )
+
+  for (const outageOn of [undefined, Error]) {
+    test(
+      `a step that opts out reaches its fallback, ${outageOn ? 'with' : 'without'} outageOn`,
+      { timeout },
+      async (t) => {
+        const { app, task } = newTask(t, { outageOn }, (hasFallback, job) => {
+          const primary = job.step('primary', down, {
+            circuitBreaker: false,
+            ...(hasFallback && { retries: 2, retryDelayMs: 0 })
+          })
+          return hasFallback ? primary.catch(() => job.step('backup', () => 'answer')) : primary
+        })
+        const jobs = await app.enqueueAll([true, true, true, false, false, false].map((each) => task.prepare(each)))
+        await app.work()
+        const results = await Promise.all(jobs.map((job) => job.result().catch(({ code }) => code)))
+        assert.deepEqual(results, [...Array(3).fill('answer'), ...Array(3).fill('job_failed')])
+        assert.equal(await breakerOf(task), undefined)
+      }
+    )
+  }
+
+  for (const inStep of [false, true]) {
+    test(
+      `a server without outage stores the failure of a ${inStep ? 'step' : 'job'}, with a warning`,
+      { timeout },
+      async (t) => {
+        const proxy = Object.assign(await startProxy(t, fixture.server.url), { lacks: 'outage' })
+        let tries = 0
+        const ask = () => (++tries === 1 ? Promise.reject(new ProviderDown()) : 'sent')
+        const handler = (_, job) => (inStep ? job.step('ask', ask, { retries: 1, retryDelayMs: 0 }) : ask())
+        const { app, task } = newTask(t, OUTAGE, handler, proxy.url)
+        const errors = []
+        await app.work({ onError: ({ message }) => errors.push(message) })
+        assert.equal(await (await task.enqueue()).result(), 'sent')
+        await app.close()
+        assert.equal(errors.length, 1)
+        assert.match(errors[0], /does not support outageOn/)
+      }
+    )
+  }
+
+  test('outageOn needs error classes and a circuit breaker', (t) => {
+    assert.throws(() => newTask(t, { outageOn: 'ProviderDown' }), { field: 'outageOn' })
+    assert.throws(() => newTask(t, { outageOn: Error, circuitBreaker: undefined }), { field: 'circuitBreaker' })
+  })
+})

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer } from 'node:net'
-import { test } from 'node:test'
+import { describe, test } from 'node:test'
 import { promisify } from 'node:util'
 import fc from 'fast-check'
 import { Millpond, TerminalError } from 'millpond'
@@ -377,4 +377,55 @@ test('over repeated runs every job completes, no step runs twice, and no stop us
     }
   )
   await fc.assert(property, { numRuns: Number(process.env.MILLPOND_TEST_DRAIN_RUNS ?? 2), endOnFailure: true })
+})
+
+describe('rate limits', { concurrency: true }, () => {
+  for (const [name, declare] of Object.entries({
+    "a queue's rate limit": () => ({ rateLimit: { max: 1, perMs: 1000 } }),
+    "a group's rate limit": () => ({ groupRateLimit: { max: 1, perMs: 1000 } }),
+    'a named limit': (app) => ({ limit: app.limit('drained', { max: 1, perMs: 1000 }) })
+  })) {
+    test(`a drain with time to spare waits for ${name}, but not for deferred jobs`, async (t) => {
+      const app = newApp(t)
+      const task = app.task(name.replace(/\W/g, '-'), declare(app), () => {})
+      const group = { id: 'tenant' }
+      const handles = await app.enqueueAll([0, 0, 60_000].map((delayMs) => task.prepare(null, { group, delayMs })))
+      await app.work({ drain: true, maxMs })
+      assert.deepEqual(await Promise.all(handles.map(stateOf)), ['completed 0', 'completed 0', 'created 0'])
+    })
+  }
+
+  for (const [name, perMs, limits, lacks] of [
+    ['ends too late', 3_600_000, { maxMs }],
+    ['has no time limit to compare with', 300_000, {}],
+    ['an older server does not report', 300_000, { maxMs }, 'include_limit_delay']
+  ]) {
+    test(`a drain leaves the jobs behind a pause that ${name}`, async (t) => {
+      t.after(() => app.close({ timeoutMs: 0 }))
+      const proxy = Object.assign(await startProxy(t, fixture.server.url), { lacks })
+      const app = new Millpond({ url: proxy.url })
+      const task = app.task(name.replace(/\W/g, '-'), { rateLimit: { max: 1, perMs } }, () => {})
+      const handles = await app.enqueueAll([task.prepare(), task.prepare()])
+      await app.work({ drain: true, ...limits, onError: assert.ifError })
+      assert.deepEqual(await Promise.all(handles.map(stateOf)), ['completed 0', 'created 0'])
+    })
+  }
+
+  for (const [name, change] of Object.entries({
+    cancelled: (handle) => handle.cancel(),
+    held: (_, queue) => queue.hold({ delayMs: 60_000 })
+  })) {
+    test(`a drain stops waiting for a rate limit once its job is ${name}`, async (t) => {
+      t.after(() => app.close({ timeoutMs: 0 }))
+      const proxy = await startProxy(t, fixture.server.url)
+      const app = new Millpond({ url: proxy.url })
+      const task = app.task(`limited-${name}`, { rateLimit: { max: 1, perMs: 300_000 } }, () => {})
+      const [, waiting] = await app.enqueueAll([task.prepare(), task.prepare()])
+      let changed
+      proxy.delay = (_, response) => response.includes('limit_delay') && void (changed ??= change(waiting, task.queue))
+      await app.work({ drain: true, maxMs })
+      assert.ok(await changed)
+      assert.notEqual(await stateOf(waiting), 'completed 0')
+    })
+  }
 })

@@ -90,26 +90,35 @@ for (const kind of ['work', 'workTask']) {
   })
 }
 
-test("a queue's first completion under repeatable read fails with its remedy", async (t) => {
-  const begin = 'begin isolation level repeatable read; select 1'
-  let refusal
-  const { job } = await run(t, async (context) => {
-    const complete = () => transaction('commit', (db) => context.complete({ db }), begin)
-    await complete().catch((error) => (refusal = error))
-    await complete()
-  })
-  assert.deepEqual([job.state, job.retryCount, refusal.code], ['completed', 0, 'invalid_field'])
-  assert.match(refusal.message, /repeat the transaction, or call allow_sql_settle/)
+const REPEATABLE_READ = 'begin isolation level repeatable read; select 1'
 
-  const created = millpond.jobQueue(`queue-${++queues}`)
-  await created.create({ retryLimit: 0 })
-  await pool.query('select millpond.allow_sql_settle($1)', [created.name])
-  const { id } = await created.send({})
-  const worker = await created.work((_, { complete }) =>
-    transaction('commit', (db) => complete({ db, output: 1 }), begin)
-  )
-  t.after(() => worker.stop())
-  assert.equal(await created.result(id), 1)
+for (const [name, complete] of Object.entries({
+  'its handler': (db, context) => context.complete({ db, output: 'sql' }),
+  'its queue': (db, _, job, queue) => millpond.jobQueue(queue.name).complete(job, { db, output: 'sql' })
+})) {
+  test(`a queue's first job is completed under repeatable read by ${name}`, async (t) => {
+    const { job } = await run(t, (...given) => transaction('commit', (db) => complete(db, ...given), REPEATABLE_READ))
+    assert.deepEqual([job.state, job.output], ['completed', 'sql'])
+  })
+}
+
+test("a queue's first completion under repeatable read is refused after a cancellation", async () => {
+  const queue = millpond.jobQueue(`queue-${++queues}`)
+  await queue.create()
+  const { id } = await queue.send({})
+  const jobs = await queue.fetch()
+  const complete = async (db) => {
+    await queue.cancelJobs(id)
+    await queue.complete(jobs, { db })
+  }
+  await assert.rejects(transaction('commit', complete, REPEATABLE_READ), { code: 'lease_lost' })
+})
+
+test('a completion in a transaction keeps an output of null', async (t) => {
+  for (const output of [null, undefined]) {
+    const { job } = await run(t, ({ complete }) => transaction('commit', (db) => complete({ db, output })))
+    assert.deepEqual([job.state, job.output], ['completed', output])
+  }
 })
 
 test('a handler that returns after a rollback completes its job, with a warning', async (t) => {

@@ -79,7 +79,8 @@ test('a flow of tasks whose response is lost is stored once', async (t) => {
   named.add('first', task.prepare(undefined, { id: randomUUID() }))
   named.add('second', task.prepare())
   loseOnce(proxy, ':flow')
-  await assert.rejects(named.enqueue(), { code: 'connection_lost', effect: 'unknown' })
+  await named.enqueue()
+  assert.equal((await idsIn(task.queue)).length, 3)
 })
 
 test('a flow conflicts with an earlier job of its ID, however that is written', async () => {

@@ -109,3 +109,28 @@ test('run replaces steps by name', async () => {
   await assert.rejects(task.run(null, { steps: { value: () => Promise.reject(error) } }), error)
   for (const field of ['sent', 'steps']) await assert.rejects(task.run(null, { [field]: true }), { field })
 })
+
+test('task.run gives a job, and a child, the fields that it has in a worker', async (t) => {
+  const server = await TestServer.start()
+  t.after(() => server.stop())
+  const { client } = server
+  const fieldsOf = (job) => {
+    const isOwn = (name, value) => value instanceof Date || /^(id|messageId|leaseGeneration|caller)$/.test(name)
+    const fields = Object.entries(job).filter(([, value]) => value !== undefined && typeof value !== 'function')
+    return Object.fromEntries(
+      fields.flatMap(([name, value]) =>
+        /^(signal|stepScope)$/.test(name) ? [] : [[name, isOwn(name, value) || value]]
+      )
+    )
+  }
+  const limit = client.limit('model', { max: 1000, perMs: 1000 })
+  const options = { limit, cost: (text) => text.length, priority: 4, expireInMs: 60_000, heartbeatMs: null }
+  const task = client.task('fields', options, (_, job) => fieldsOf(job))
+  const given = { cost: 9, priority: 5, singletonKey: 'k', group: { id: 'g' } }
+  const caller = client.task('caller', (_, job) => job.call('child', task.prepare('text', given)))
+  for (const each of [task, caller]) {
+    const handle = await each.enqueue('text')
+    await server.drain({ raiseErrors: true })
+    assert.deepEqual(await each.run('text', { sent: [] }), await handle.result())
+  }
+})

@@ -169,3 +169,44 @@ test('a batch that fails partway cannot commit, and bad input in its first page 
   }
   assert.equal((await task.queue.get()).status.totalCount, 0)
 })
+
+for (const [name, send] of Object.entries({
+  enqueue: (task) => task.enqueue(1, { retentionMs: 60_000, db }),
+  flow: (task) => {
+    const flow = app.flow()
+    flow.add('only', task.prepare(1, { retentionMs: 60_000 }))
+    return flow.enqueue({ db })
+  },
+  batch: (task) => app.sendBatch([], { final: task.prepare(1, { retentionMs: 60_000 }), db })
+})) {
+  test(`a retry takes only the declared options from a deploy: ${name}`, async (t) => {
+    const task = app.task(`declared-${name}`, { expireInMs: 60_000, retentionMs: 60_000 })
+    await transact(() => send(task))
+    const job = await eventually('the job is ready', async () => (await task.queue.fetch())[0])
+    await task.queue.fail(job, { terminal: true })
+    const next = new Millpond({ url: server.url })
+    t.after(() => next.close())
+    next.task(task.name, { expireInMs: 120_000, retentionMs: 120_000 }, (_, own) => [own.expireInMs, own.retentionMs])
+    await next.work({ handleSignals: false })
+    await task.queue.retryJobs(job.id)
+    assert.deepEqual(await task.job(job.id).result(), [120_000, 60_000])
+  })
+}
+
+test('a schema before version 20 gets none of the options that would abort the transaction', async (t) => {
+  const older = new Millpond({ url: server.url })
+  t.after(() => older.close())
+  const task = older.task('older-schema', { retryLimit: 1 })
+  await task.enqueue()
+  const jobs = await task.queue.fetch()
+  const statements = t.mock.method(db, 'query')
+  const use = async () => {
+    await db.query('create or replace function millpond.schema_version() returns integer language sql return 19')
+    await task.enqueue(1, { db })
+    await task.queue.complete(jobs, { db, output: null })
+  }
+  await transact(use, 'rollback')
+  const sent = JSON.stringify(statements.mock.calls.map((call) => call.arguments))
+  assert.match(sent, /retry_limit.*complete_job/)
+  assert.doesNotMatch(sent, /declared_options|null_output|confirmed/)
+})

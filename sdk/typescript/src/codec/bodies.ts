@@ -8,8 +8,10 @@ const VALUES = new Set(['data', 'output', 'result', 'progress', 'parsed', 'lost'
 /** The fields that lead to values. Others, such as `annotations`, can have keys that the application chose. */
 const CONTAINERS = new Set([
   ...['job', 'jobs', 'final_job', 'source', 'schedules', 'complete', 'report', 'chunks', 'event', 'events', 'messages'],
-  ...['step', 'steps', 'results', 'replay', 'input', 'children']
+  ...['step', 'steps', 'results', 'replay', 'input', 'source_input', 'children']
 ])
+const ERROR_TEXTS = ['name', 'message', 'stack', 'cause']
+const SHORT_WORD = /^[\w.-]{1,40}$/
 const JOB_CONTAINERS = ['job', 'jobs', 'final_job']
 
 /** The place of a value: `holder[field]`. `container` is the field that has the holder, unless that is the body. */
@@ -29,6 +31,36 @@ export function* slotsOf(body: unknown, container?: string): Generator<Slot> {
       else if (VALUES.has(field) && value !== null) yield { holder: body, field, container }
     }
   }
+}
+
+/** Yields the properties of the stored errors in a body, which can hold a job's input. The server reads the others. */
+export function* errorSlotsOf(body: unknown): Generator<Slot> {
+  if (Array.isArray(body)) {
+    for (const item of body) yield* errorSlotsOf(item)
+  } else if (isObject(body)) {
+    for (const [field, value] of Object.entries(body)) {
+      if (CONTAINERS.has(field) || (field === 'result' && body.kind === 'call')) yield* errorSlotsOf(value)
+      else if ((field === 'output' || field === 'error') && isStoredError(value)) yield* propertiesOf(value)
+    }
+  }
+}
+
+function* propertiesOf(error: Record<string, unknown>): Generator<Slot> {
+  for (const [field, value] of Object.entries(error)) {
+    const inner = field === 'cause' || field === 'errors' ? [value].flat() : undefined
+    if (inner?.every(isStoredError)) for (const each of inner) yield* propertiesOf(each)
+    else if (!isReadable(error, field)) yield { holder: error, field, container: undefined }
+  }
+}
+
+function isStoredError(value: unknown): value is Record<string, unknown> {
+  return isObject(value) && typeof value.message === 'string'
+}
+
+function isReadable(error: Record<string, unknown>, field: string): boolean {
+  const value = error[field]
+  if (field === 'code') return typeof value === 'number' || (typeof value === 'string' && SHORT_WORD.test(value))
+  return value === null || field === 'caught_failures' || (ERROR_TEXTS.includes(field) && typeof value === 'string')
 }
 
 /** Throws if a value in this part of a response is still encoded. */

@@ -1,12 +1,12 @@
 /** The calls of a task and its handles on their job queue, each in a request of its own. */
 
-import { newJobId } from '../base/ids.js'
 import { IS_WORKERD } from '../base/runtime.js'
 import { call } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
 import { isTransient } from '../http/http-connection.js'
 import { pollResult } from '../queues/result-polls.js'
-import { jobInputOf, ofGeneratedId, requeueFields } from '../send/one-job.js'
+import { sendWithFallback } from '../send/newer-fields.js'
+import { jobInputOf, ofGeneratedId, requeueFields, withIds } from '../send/one-job.js'
 import type { JobCalls } from '../tasks/handle.js'
 import { fromWire, rethrowWithClientField } from '../wire/convert.js'
 import type { SendOutcome } from '../wire/parts.js'
@@ -27,16 +27,13 @@ export class DirectQueue<Result> implements JobCalls<Result> {
 
   async send(data: unknown, options: T.SendOptions & T.RequestTimeout): Promise<T.SendResult> {
     const { job, timeoutMs } = jobInputOf(data, options)
-    const id = job.id ?? newJobId()
-    const request = {
-      body: { jobs: [{ ...job, id }] },
-      idempotent: true,
-      deadline: this.#connection.deadline(timeoutMs)
-    }
-    const { results } = await this.#connection
-      .request<{ results: [SendOutcome] }>('POST', `${jobQueuePath(this.name)}:send`, request)
-      .catch((error: unknown) => rethrowWithClientField(error, /^jobs\[0\]\./))
-    return fromWire(id === job.id ? results[0] : ofGeneratedId(results[0]))
+    const sent = withIds(job)
+    const path = `${jobQueuePath(this.name)}:send`
+    const request = { idempotent: true, deadline: this.#connection.deadline(timeoutMs) }
+    const { results } = await sendWithFallback<{ results: [SendOutcome] }>(this.#connection, (adapt) =>
+      this.#connection.request('POST', path, { ...request, body: { jobs: [adapt(sent)] } })
+    ).catch((error: unknown) => rethrowWithClientField(error, /^jobs\[0\]\./))
+    return fromWire(sent.id === job.id ? results[0] : ofGeneratedId(results[0]))
   }
 
   result(id: string, options: T.ResultOptions, startedAt: number): Promise<Result> {

@@ -6,8 +6,8 @@
 import { warn, type ConnectOptions } from '../base/connect-options.js'
 import { checkFunction, isObject, messageOf, MillpondError } from '../base/errors.js'
 import { now, until } from '../base/timers.js'
-import { encodeSlot, slotsOf, type Slot } from '../codec/bodies.js'
-import { isEnvelope, open, type Codec } from '../codec/envelope.js'
+import { encodeSlot, errorSlotsOf, slotsOf, type Slot } from '../codec/bodies.js'
+import { isEnvelope, open, seal, type Codec } from '../codec/envelope.js'
 import { BYTES_PER_REQUEST, CHUNK_BYTES_MAX, PROGRESS_BYTES_MAX } from '../wire/request-limits.js'
 import type { Method } from './exchange.js'
 import type { Connection, RequestOptions, Route } from './http-connection.js'
@@ -15,6 +15,8 @@ import { RoundingCheck } from './rounding.js'
 
 /** The routes whose `data` is a filter. */
 const FILTERS = /:(find|redrive)$/
+/** The routes that store errors. */
+const FAILURES = /:(fail|step)$/
 
 type Warnings = Pick<ConnectOptions, 'onWarning'>
 
@@ -48,9 +50,10 @@ class CodecConnection implements Connection {
     if (now() >= (options.deadline ?? Infinity))
       throw new MillpondError('unreachable', 'the call timed out before it was encoded', { retryable: true })
     const given = options.json ?? JSON.stringify(options.body)
-    const json = given === undefined || options.encoded ? given : await this.#encode(path, given)
+    const json = given === undefined || options.encoded ? given : await this.#encode(path, given, options.deadline)
     const response = await this.#inner.request<T>(method, path, { ...options, json })
-    if (!options.raw) await Promise.all(Array.from(slotsOf(response), (slot) => this.#decode(slot)))
+    const slots = options.raw ? [] : [...slotsOf(response), ...errorSlotsOf(response)]
+    await Promise.all(slots.map((slot) => this.#decode(slot)))
     return response
   }
 
@@ -60,7 +63,7 @@ class CodecConnection implements Connection {
     throw new Error('the codec did not return within requestTimeoutMs')
   }
 
-  async #encode(path: string, json: string): Promise<string> {
+  async #encode(path: string, json: string, deadline = this.deadline()): Promise<string> {
     const body = JSON.parse(json) as Record<string, unknown>
     if (FILTERS.test(path)) {
       checkFilters(body)
@@ -68,12 +71,25 @@ class CodecConnection implements Connection {
     }
     // The output of a failure is its error, which the server and the dashboard read.
     const slots = [...slotsOf(body)].filter(({ field }) => field !== 'output' || !path.endsWith(':fail'))
-    if (slots.length === 0) return json
+    const properties = FAILURES.test(path) ? [...errorSlotsOf(body)] : []
+    if (slots.length + properties.length === 0) return json
+    if (properties.length > 0) await this.#encodeProperties(properties, deadline)
     // A worker numbers its reports. The caller of any other can handle an error.
     const isFromWorker = !path.endsWith(':report') || 'number' in body
     const mayDrop = ({ field, container }: Slot) => isFromWorker && (field === 'progress' || container === 'chunks')
     await Promise.all(slots.map((slot) => (mayDrop(slot) ? this.#encodeOrDrop(slot) : encodeSlot(this.codec, slot))))
     return limitedJson('the request', body, BYTES_PER_REQUEST)
+  }
+
+  /** Drops those that cannot be encoded in half of the request's time, because the error itself matters more. */
+  async #encodeProperties(slots: Slot[], deadline: number): Promise<void> {
+    const encodings = slots.map(async ({ holder, field }) => {
+      const value = holder[field]
+      if (isEnvelope(value)) return
+      holder[field] = undefined
+      holder[field] = await seal(this.codec, field, JSON.stringify(value))
+    })
+    await until((now() + deadline) / 2, Promise.allSettled(encodings))
   }
 
   /** Drops progress or a chunk that cannot be stored, so that the rest of its report is. */

@@ -5,8 +5,8 @@ import type { Connection } from '../http/connection.js'
 import { toChangedSettings } from '../pg-boss/job-mapping.js'
 import { queueId, queuePath } from '../pg-boss/names.js'
 import { JobBatcher } from '../send/batching.js'
-import { sendWithFallback } from '../send/traced.js'
-import { withinLimits, withoutCarrier } from '../tracing/carrier.js'
+import { sendWithFallback } from '../send/newer-fields.js'
+import { withinLimits } from '../tracing/carrier.js'
 import type { JobInput } from '../wire/parts.js'
 import { groupFlows, labelOf, type Flow } from './flows.js'
 import type { Outcome, Report } from './report.js'
@@ -103,8 +103,8 @@ export class JobImport {
       return { ...toJobInput(job), ref, queue: queueId(job.name), depends_on: flow.parents.get(ref) }
     })
     try {
-      await sendWithFallback(this.#connection, (traced) => {
-        const body = { jobs: traced ? jobs : jobs.map(withoutCarrier) }
+      await sendWithFallback(this.#connection, (adapt) => {
+        const body = { jobs: jobs.map(adapt) }
         return this.#connection.request('POST', '/jobs:flow', { body, idempotent: true })
       })
       return 'imported'

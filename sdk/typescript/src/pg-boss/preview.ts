@@ -1,6 +1,7 @@
 /**
  * Occurrences of a schedule, computed in this process because `previewSchedule()` is synchronous. The server
- * computes the real ones; shared test vectors keep the two in agreement.
+ * computes the real ones; shared test vectors keep the two in agreement. The exception is a daily or longer rule's time
+ * in an hour that clocks skip: the server runs it after that hour, and the preview omits it, as pg-boss does.
  */
 
 import { CronExpressionParser, type CronExpression } from 'cron-parser'

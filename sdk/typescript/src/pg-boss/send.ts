@@ -4,8 +4,9 @@ import assert from 'node:assert'
 import { hasCode } from '../base/errors.js'
 import { newJobId } from '../base/ids.js'
 import { createdIds } from '../send/batching.js'
+import { postFlow } from '../send/flow.js'
+import { postJobs } from '../send/newer-fields.js'
 import { postPublish } from '../send/publish.js'
-import { postJobs } from '../send/traced.js'
 import { withCarrier } from '../tracing/carrier.js'
 import { checkListsEveryQueue } from '../transactions/any-queue.js'
 import { knownDatabases } from '../transactions/database-id.js'
@@ -106,8 +107,7 @@ export async function flow(
       const traced = jobs.map((job) => withCarrier(job, context))
       return runSql(session, db, 'flow', await session.cachedQueue(name), [traced])
     }
-    const posting = postJobs(session.connection, '/jobs:flow', carrier, (prepare) => ({ jobs: jobs.map(prepare) }))
-    return posting.catch((cause) => {
+    return postFlow(session.connection, jobs, carrier).catch((cause) => {
       throw hasCode(cause, 'job_conflict') ? new Error(FLOW_CONFLICT, { cause }) : cause
     })
   }

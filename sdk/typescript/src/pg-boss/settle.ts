@@ -11,7 +11,7 @@ import { queueId } from './names.js'
 import { chunks } from './paging.js'
 import { findWireJobs } from './read.js'
 import type { Session } from './session.js'
-import { refuseDb, runSql } from './sql.js'
+import { refuseDb, runSql, supports } from './sql.js'
 import type { CommandResponse, CompleteOptions, Db, JobAttempt, JobTargets } from './types/index.js'
 import { unsupported } from './unsupported.js'
 import { checkId } from './validation/jobs.js'
@@ -106,15 +106,23 @@ export async function settleInTransaction(
     ...job,
     lease_generation: leaseOf(job)?.job.leaseGeneration ?? job.lease_generation
   }))
+  // A heartbeat confirms a lease for a snapshot from before the queue allowed settlement from SQL.
+  const confirms = verb === 'complete' && (await supports(session, db, 'sql_options'))
+  const renew = async (job: JobReference): Promise<boolean> => {
+    const lease = leaseOf(job)
+    if (lease || !confirms) return (await lease?.confirm()) ?? false
+    return (await session.post<wire.JobsAffected>(name, 'touch', { jobs: [job] }, true)).ids.length > 0
+  }
   const run = async (call: typeof verb, subjects: JobReference[], renewals = 0): Promise<JobReference[]> => {
     if (subjects.length === 0) return []
-    const items = subjects.map(({ id, ...fence }) => ({ id, fence, output }))
+    const confirmed = confirms ? renewals > 0 : undefined
+    const items = subjects.map(({ id, ...fence }) => ({ id, fence: { ...fence, confirmed }, output }))
     const results = await runSql(session, db, call, queue, items)
     const settled = subjects.filter((_, index) => results[index] !== 'false')
     const refused = subjects.filter((_, index) => results[index] === 'false')
     if (refused.length === 0 || renewals === SQL_RENEWALS_MAX) return settled
     // After an outage, a lease is overdue in SQL until the server has extended it.
-    const renewed = await Promise.all(refused.map(async (job) => ((await leaseOf(job)?.renew()) ? [job] : [])))
+    const renewed = await Promise.all(refused.map(async (job) => ((await renew(job)) ? [job] : [])))
     return [...settled, ...(await run(call, renewed.flat(), renewals + 1))]
   }
   const [fenced, bare] = [jobs.filter(isFenced), jobs.filter((job) => !isFenced(job))]

@@ -1,6 +1,6 @@
 /** Calls with the `db` option, which run on the caller's connection. */
 
-import { acceptsContexts, callSql, DEFAULT_SCHEMA, type SqlCall } from '../transactions/sql.js'
+import { callSql, DEFAULT_SCHEMA, sqlSupports, type SqlCall, type SqlFeature } from '../transactions/sql.js'
 import type * as wire from '../wire/generated.js'
 import type { TraceContext } from '../wire/types.js'
 import { queueName } from './names.js'
@@ -43,7 +43,12 @@ export async function carrierForSql(
   db: Db,
   carrier: TraceContext | undefined
 ): Promise<TraceContext | undefined> {
-  return carrier && (await acceptsContexts(session.connection, db, schemaOf(session))) ? carrier : undefined
+  return carrier && (await supports(session, db, 'trace_context')) ? carrier : undefined
+}
+
+/** Returns whether the SQL functions have a feature. */
+export function supports(session: Session, db: Db, feature: SqlFeature): Promise<boolean> {
+  return sqlSupports(session.connection, db, schemaOf(session), feature)
 }
 
 function schemaOf(session: Session): string {

@@ -10,7 +10,7 @@ import { announcer } from '../worker/announcer.js'
 import { type Attempt, type WorkerKind } from '../worker/attempt.js'
 import { completeWithHandler, type CompleteOptions } from '../worker/completion.js'
 import type { Lease } from '../worker/lease.js'
-import { NATIVE_KIND, rejection } from '../worker/native-kind.js'
+import { completionOf, NATIVE_KIND, rejection } from '../worker/native-kind.js'
 import type { Session } from '../worker/session.js'
 import type { Settlement, StepFailure } from '../worker/settlement.js'
 import { HandlerSteps } from '../worker/steps/handler-steps.js'
@@ -35,7 +35,8 @@ export interface HandlerContext {
 
 /**
  * Reports are buffered, and stored before the job is settled. One that cannot be stored goes to `onError`. They are
- * sent at most twice a second, unless the job emits. During a backlog of reports, the job keeps its slot.
+ * sent at most twice a second, unless the job emits. During a backlog of reports, the job keeps its slot. A run that
+ * resumes a suspended job skips the reports that its earlier runs have made.
  */
 export interface JobContext extends HandlerContext {
   /** Replaces the job's progress with any JSON value but `null`, up to 4,096 bytes. */
@@ -134,7 +135,7 @@ export function jobKind<Data>(
     context: WorkContext & Steps & Waits & Calls & Emitter,
     steps: HandlerSteps
   ) => unknown,
-  completion = (output: unknown): Settlement => ({ verb: 'complete', output }),
+  completion = completionOf,
   postpone?: Postpone
 ): WorkerKind<ActiveJob> {
   const { connection, middleware } = session
@@ -146,12 +147,14 @@ export function jobKind<Data>(
     try {
       const undecoded = decodingErrorOf(job)
       if (undecoded) throw undecoded
-      steps = new HandlerSteps(openJournal, job.stepCount || job.hasInput ? await openJournal().load() : undefined)
+      const hasJournal = job.stepCount || job.hasInput || job.source?.hasInput
+      steps = new HandlerSteps(openJournal, hasJournal ? await openJournal().load() : undefined)
     } catch (error) {
       if (!(error instanceof CodecError)) throw error
       return [rejection((await postpone?.(lease, error)) ?? error)]
     }
     const { step, sleepFor, sleepUntil, receiveSignal, call, callAll, race, sleep, waitForSignal } = steps.calls
+    const reporter = () => (job.resumed && steps.isRetracing ? undefined : lease.reporter)
     // A spread is slower.
     const context = withSignal<WorkContext & Steps & Waits & Calls & Emitter>(attempt, {
       step,
@@ -163,8 +166,8 @@ export function jobKind<Data>(
       race,
       sleep,
       waitForSignal,
-      progress: (value) => lease.reporter?.progress(value),
-      log: (line) => lease.reporter?.log(line),
+      progress: (value) => reporter()?.progress(value),
+      log: (line) => reporter()?.log(line),
       emit: (value) => lease.emit(value, steps.chunkOrigin()),
       parentOutputs: () => lease.persist(() => readParentOutputs(connection, job)),
       batch: batchOfAttempt(session, lease),
@@ -214,7 +217,7 @@ export function batchKind<Data>(
 }
 
 function withStepFailure(rejected: Settlement, stepFailure: StepFailure | undefined): Settlement {
-  const settlement = { ...rejected, stepFailure }
+  const settlement = { ...rejected, stepFailure, outage: stepFailure?.skipsBreaker ? false : undefined }
   if (stepFailure?.caught && isObject(rejected.output))
     settlement.output = { ...rejected.output, caught_failures: stepFailure.caught }
   if (settlement.verb !== 'fail' || !stepFailure?.isFinal) return settlement
@@ -300,6 +303,6 @@ function settlementsOf(result: void | PromiseSettledResult<unknown>[], leases: L
   if (!Array.isArray(result) || result.length !== leases.length || !result.every(valid))
     throw invalidField("the handler's result", shown, `undefined or ${leases.length} results of Promise.allSettled`)
   return result.map((outcome) =>
-    outcome.status === 'fulfilled' ? { verb: 'complete', output: outcome.value } : rejection(outcome.reason)
+    outcome.status === 'fulfilled' ? completionOf(outcome.value) : rejection(outcome.reason)
   )
 }

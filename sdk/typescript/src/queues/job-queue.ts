@@ -193,7 +193,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
     jobs: Targets,
     options: { output?: Output; includeQueued?: boolean } & InTransaction = {}
   ): Promise<string[]> {
-    if (options?.db === undefined) return this.#settler.settle('complete', jobs, options)
+    if (options?.db === undefined) return this.#settler.complete(jobs, options)
     return this.#settler.completeIn(options.db, jobs, options)
   }
 

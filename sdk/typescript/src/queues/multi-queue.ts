@@ -4,9 +4,9 @@ import { invalidField, isObject, refuseUnknown } from '../base/errors.js'
 import { newJobId } from '../base/ids.js'
 import { isRecording, record } from '../http/recording.js'
 import { createdIds } from '../send/batching.js'
+import { postFlow, type FlowRepeat } from '../send/flow.js'
 import { throughMiddleware } from '../send/outgoing.js'
 import { postPublish } from '../send/publish.js'
-import { postJobs } from '../send/traced.js'
 import {
   flowInTransaction,
   publishInTransaction,
@@ -21,12 +21,11 @@ import type { Session } from '../worker/session.js'
 
 type FlowResult = T.SentFlow | T.PendingFlow
 
-/** With `idempotent`, it is retried after a lost response, and can then conflict with its own jobs. */
 export async function sendFlow(
   session: Session,
   jobs: readonly T.FlowJob[],
   options: InTransaction,
-  idempotent = false
+  repeat?: FlowRepeat
 ): Promise<FlowResult> {
   if (!Array.isArray(jobs)) throw invalidField('jobs', jobs, 'an array')
   refuseUnknown(options, ['db'])
@@ -41,7 +40,7 @@ export async function sendFlow(
   }
   const send = (changed: readonly T.NewJob<unknown>[]) => {
     const inputs = changed.map((job, index) => toWire<FlowJobInput>({ ...job, ...parts[index]!.place }))
-    return postFlow(session, inputs, options.db, idempotent && inputs.every(({ id }) => id))
+    return storeFlow(session, inputs, options.db, repeat)
   }
   const queueOf = (index: number) => parts[index]!.place.queue
   return throughMiddleware(
@@ -52,25 +51,18 @@ export async function sendFlow(
   )
 }
 
-function postFlow(
+function storeFlow(
   session: Session,
   inputs: FlowJobInput[],
   db: Db | undefined,
-  idempotent: boolean
+  repeat: FlowRepeat | undefined
 ): Promise<FlowResult> {
   const queues = new Set(inputs.map(({ queue }) => queue))
   const destination = queues.size === 1 ? inputs[0]?.queue : undefined
   const post = async (carrier?: T.TraceContext) => {
     if (db !== undefined) return { flowId: undefined, ids: await flowInTransaction(session, db, inputs, carrier) }
-    const posting = postJobs(
-      session.connection,
-      '/jobs:flow',
-      carrier,
-      (prepare) => ({ jobs: inputs.map(prepare) }),
-      idempotent
-    )
     // The keys of the response are the caller's refs, so it bypasses the conversion of names.
-    const sent = (await posting.catch(rethrowWithClientField)) as { flow_id: string; ids: Record<string, string> }
+    const sent = await postFlow(session.connection, inputs, carrier, repeat).catch(rethrowWithClientField)
     return { flowId: sent.flow_id, ids: sent.ids }
   }
   const idsOf = ({ ids }: FlowResult) => Object.values(ids)

@@ -87,10 +87,10 @@ export function endOf(options: ResultOptions, startedAt: number): number {
   return timeoutMs === undefined ? Infinity : startedAt + checkInteger('timeoutMs', timeoutMs, 0, TIMER_MAX_MS)
 }
 
-function outputOf({ id, output, output_error: outputError }: Job): unknown {
+function outputOf({ id, output, output_error: outputError, null_output: isNull }: Job): unknown {
   if (outputError !== undefined) throw outputNotStored(id, outputError)
   throwIfEncoded(output)
-  return output
+  return isNull ? null : output
 }
 
 /** Returns the error for a completed job that has an `output_error`. `subject` names the job in the message. */

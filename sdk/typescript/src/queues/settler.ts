@@ -2,6 +2,7 @@
 
 import { hasCode, invalidField, refuseUnknown } from '../base/errors.js'
 import { call } from '../http/api.js'
+import { isUnknownField } from '../http/server.js'
 import { requeueFields } from '../send/one-job.js'
 import type { Db } from '../transactions/index.js'
 import { jobQueuePath } from '../wire/paths.js'
@@ -13,7 +14,7 @@ import type { Session } from '../worker/session.js'
 
 type SettleVerb = 'complete' | 'fail' | 'touch' | 'cancel' | 'resume' | 'retry' | 'delete' | 'release'
 export type Targets = T.JobTarget | readonly T.JobTarget[]
-type Target = { id: string; leaseGeneration?: string; abort?: true; discardSteps?: true }
+type Target = { id: string; leaseGeneration?: string; abort?: true; discardSteps?: true; nullOutput?: true }
 
 export class Settler {
   readonly #session: Session
@@ -22,6 +23,18 @@ export class Settler {
   constructor(session: Session, queue: string) {
     this.#session = session
     this.#queue = queue
+  }
+
+  async complete(targets: Targets, options: { output?: unknown }): Promise<string[]> {
+    const { server } = this.#session.connection
+    if (options?.output !== null || !server.supports('null_output')) return this.settle('complete', targets, options)
+    try {
+      return await this.settle('complete', targets, { ...options, output: undefined }, undefined, { nullOutput: true })
+    } catch (error) {
+      if (!isUnknownField(error, 'nullOutput')) throw error
+      server.noteLacking('null_output')
+      return this.settle('complete', targets, options)
+    }
   }
 
   async completeIn(db: Db, targets: Targets, options: { output?: unknown }): Promise<string[]> {

@@ -4,20 +4,18 @@
  */
 
 import { now } from '../base/clock.js'
-import { newJobId } from '../base/ids.js'
 import { encodeBody } from '../codec/bodies.js'
 import type { Codec } from '../codec/envelope.js'
 import { bodyOf, Coalescer, type Item, type Limits } from '../http/coalescer.js'
 import type { Connection } from '../http/connection.js'
 import { tryTimeoutMs } from '../http/retry.js'
-import { withoutCarrier } from '../tracing/carrier.js'
 import type { JobsAffected, JobsSent } from '../wire/generated.js'
 import type { JobInput, JobReference, SendOutcome } from '../wire/parts.js'
 import { jobQueuePath } from '../wire/paths.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../wire/request-limits.js'
 import { sendInPages } from './bulk-send.js'
-import { ofGeneratedId } from './one-job.js'
-import { sendWithFallback } from './traced.js'
+import { hasNewerField, sendWithFallback, type Adapt } from './newer-fields.js'
+import { ofGeneratedId, withIds } from './one-job.js'
 
 export const JOB_LIMITS: Limits = { items: JOBS_PER_REQUEST, bytes: BYTES_PER_REQUEST }
 /** Above this length a request has the link to itself, so that sharing a slow one does not time it out. */
@@ -29,14 +27,14 @@ export type Verb = 'complete' | 'fail' | 'terminal' | 'release' | 'touch'
 /** A job in one attempt. The fence makes it safe to repeat the settlement. */
 export type FencedJob = JobReference & { lease_generation: string; report?: object }
 
-/** `stale`: the attempt is not active. `refunded`: the failure used no retry, because a circuit breaker is open. */
+/** `stale`: the attempt is not active. `refunded`: the failure used no retry, because of an outage. */
 export type SettleOutcome = 'stored' | 'refunded' | 'stale'
 
 interface NewJob extends Item {
   /** Whether it has a key or the caller's ID. It can then exist already, or be refused and then stored by a retry. */
   mayConflict: boolean
   generatedId: boolean
-  hasContext: boolean
+  hasNewerField: boolean
   /** Whether the codec has been applied. Otherwise the connection does that. */
   encoded?: boolean
 }
@@ -65,7 +63,7 @@ export class JobBatcher {
     this.#settlementsWithReports = new Coalescer({ ...settling, failsTogether: true })
   }
 
-  /** Sends one job. Leave `id` unset to get a generated one, which makes retries after a lost response exact. */
+  /** Sends one job, with a generated `id` unless it has one. */
   async send(queue: string, job: JobInput, timeoutMs = this.#connection.requestTimeoutMs): Promise<SendOutcome> {
     return this.#sends.add(queue, newJob(job), timeoutMs)
   }
@@ -108,9 +106,9 @@ export class JobBatcher {
   }
 
   #postSend(queue: string, jobs: NewJob[], deadline?: number, after?: string): Promise<SendOutcome[]> {
-    if (!jobs.some(({ hasContext }) => hasContext)) return this.#postJobs(queue, jobs, deadline, after)
-    return sendWithFallback(this.#connection, (traced) =>
-      this.#postJobs(queue, traced ? jobs : jobs.map(withoutContext), deadline, after)
+    if (!jobs.some((job) => job.hasNewerField)) return this.#postJobs(queue, jobs, deadline, after)
+    return sendWithFallback(this.#connection, (adapt, lacking) =>
+      this.#postJobs(queue, lacking.length > 0 ? jobs.map((job) => adapted(job, adapt)) : jobs, deadline, after)
     )
   }
 
@@ -148,17 +146,17 @@ export function createdIds(results: readonly { id: string; created: boolean }[])
 }
 
 function newJob(job: JobInput): NewJob {
-  const id = job.id ?? newJobId()
-  // A spread that adds a property is slower.
-  const json = JSON.stringify(Object.assign({}, job, { id }))
+  const sent = withIds(job)
+  const { id } = sent
+  const json = JSON.stringify(sent)
   const mayConflict = (job.id ?? job.singleton_key ?? job.dedup_key ?? job.throttle) !== undefined
-  return { id, json, mayConflict, generatedId: id !== job.id, hasContext: job.trace_context !== undefined }
+  return { id, json, mayConflict, generatedId: id !== job.id, hasNewerField: hasNewerField(sent) }
 }
 
 async function encodedJob(codec: Codec, job: JobInput): Promise<NewJob> {
   return { ...newJob((await encodeBody(codec, { job })).job), encoded: true }
 }
 
-function withoutContext(job: NewJob): NewJob {
-  return job.hasContext ? { ...job, json: JSON.stringify(withoutCarrier(JSON.parse(job.json) as JobInput)) } : job
+function adapted(job: NewJob, adapt: Adapt): NewJob {
+  return job.hasNewerField ? { ...job, json: JSON.stringify(adapt(JSON.parse(job.json) as JobInput)) } : job
 }

@@ -1,6 +1,7 @@
 /** One job's part of a request and of its response. */
 
 import { checkBoolean, invalidField, refuseUnknown } from '../base/errors.js'
+import { newJobId } from '../base/ids.js'
 import { checkRequestTimeout } from '../http/options.js'
 import { toWire } from '../wire/convert.js'
 import type { JobInput, SendOutcome } from '../wire/parts.js'
@@ -14,6 +15,16 @@ export function jobInputOf(data: unknown, options: T.SendOptions & T.RequestTime
   if (job.data !== undefined) throw invalidField('options.data', job.data, 'data as the first argument')
   job.data = data
   return { job, timeoutMs }
+}
+
+/** Returns a copy that is safe to send twice. Beside the caller's own `id`, `send_id` tells a repeat from a duplicate. */
+export function withIds(job: JobInput): JobInput & { id: string } {
+  // A spread that adds a property is slower.
+  return Object.assign(
+    {},
+    job,
+    job.id === undefined || job.id === null ? { id: newJobId() } : { id: job.id, send_id: newJobId() }
+  )
 }
 
 /** Corrects the outcome for a generated ID, which only an earlier try of the same request can have stored. */

@@ -1,6 +1,7 @@
 /** Runs the send middleware. It gets copies, so that its changes never reach the caller's objects. */
 
 import { checkObject } from '../base/errors.js'
+import { DECLARED, type Declaring } from '../wire/convert.js'
 import type { NewJob } from '../wire/types.js'
 import type { Chains, OutgoingJob } from './middleware.js'
 
@@ -15,10 +16,13 @@ export function throughMiddleware<Job extends { data?: unknown }, Result>(
   if (chain.isEmpty) return send(jobs)
   const outgoing = jobs.map((job, index): OutgoingJob => {
     checkObject('options', job)
-    const { data, ...options } = copy({ ...job }) as NewJob<unknown>
+    const { data, ...options } = copy({ ...job }) as NewJob<unknown> & Declaring
+    delete options[DECLARED]
     return { queue: typeof destination === 'string' ? destination : destination(index), data, options }
   })
-  return chain.run([...outgoing], () => send(outgoing.map(({ data, options }) => ({ ...options, data }) as Job)))
+  const changed = ({ data, options }: OutgoingJob, index: number) =>
+    ({ ...options, data, [DECLARED]: (jobs[index] as Declaring)[DECLARED] }) as Job & Declaring
+  return chain.run([...outgoing], () => send(outgoing.map(changed)))
 }
 
 /** Copies without a detour through JSON, so that middleware can encode dates, maps and big integers itself. */

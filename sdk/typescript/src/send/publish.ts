@@ -6,8 +6,8 @@ import type { Connection } from '../http/connection.js'
 import type { JobsSent } from '../wire/generated.js'
 import type { JobInput } from '../wire/parts.js'
 import type { TraceContext } from '../wire/types.js'
-import { ofGeneratedId } from './one-job.js'
-import { postJobs } from './traced.js'
+import { ofGeneratedId, withIds } from './one-job.js'
+import { postJobs } from './newer-fields.js'
 
 export async function postPublish(
   connection: Connection,
@@ -15,12 +15,13 @@ export async function postPublish(
   job: JobInput,
   carrier: TraceContext | undefined
 ): Promise<JobsSent> {
+  const sent = job.id ? withIds(job) : job
   const post = (seed?: string) =>
     postJobs<JobsSent>(
       connection,
       '/jobs:publish',
       carrier,
-      (prepare) => ({ event, job: prepare(job), id_seed: seed }),
+      (prepare) => ({ event, job: prepare(sent), id_seed: seed }),
       Boolean(seed ?? job.id)
     )
   if (job.id || !connection.server.supports('id_seed')) return post()

@@ -8,7 +8,7 @@ import type { ActiveJob } from '../wire/types.js'
 import { announcer } from '../worker/announcer.js'
 import type { WorkerKind } from '../worker/attempt.js'
 import { HeartbeatThread } from '../worker/heartbeat/thread.js'
-import { failure, NATIVE_KIND, outputErrorOf, withoutLoneSurrogates } from '../worker/native-kind.js'
+import { completionOf, failure, NATIVE_KIND, outputErrorOf, withoutLoneSurrogates } from '../worker/native-kind.js'
 import type { Session } from '../worker/session.js'
 import type { Settlement } from '../worker/settlement.js'
 import type { RefusedInputs } from './refused-inputs.js'
@@ -18,13 +18,14 @@ import type { RetryFilter } from './retry-filter.js'
 export interface FailureSettings {
   logFailures: boolean
   mayRetry: RetryFilter | undefined
+  isOutage: ((error: unknown) => boolean) | undefined
 }
 
 /** @internal */
 export function taskKind(
   session: Session,
   handler: Parameters<typeof jobKind>[1],
-  { logFailures, mayRetry }: FailureSettings,
+  settings: FailureSettings,
   refused?: RefusedInputs
 ): WorkerKind<ActiveJob> {
   // Each handler starts in a tick of its own. One that blocks would otherwise use up the timeouts of the others of its
@@ -35,8 +36,10 @@ export function taskKind(
     refused?.postpone(lease.job, { log: (line) => lease.reporter?.log(line) }, error)
   return {
     ...jobKind(session, handler, completion, postpone),
-    conclude: mayRetry && ((_, settlements) => Promise.resolve(settlements.map((each) => filtered(each, mayRetry)))),
-    announce: announcer(logFailures),
+    conclude:
+      (settings.mayRetry ?? settings.isOutage) &&
+      ((_, settlements) => Promise.resolve(settlements.map((each) => classified(each, settings)))),
+    announce: announcer(settings.logFailures),
     blocking: { thread: HeartbeatThread.of(session.connection), nextTurn },
     replaceRefused: (settlement, refusal, owner) =>
       settlement.verb === 'complete'
@@ -45,16 +48,18 @@ export function taskKind(
   }
 }
 
-function filtered(settlement: Settlement, mayRetry: RetryFilter): Settlement {
-  if (settlement.verb !== 'fail' || settlement.stepFailure?.isRefusedRepeat) return settlement
-  return mayRetry(settlement.reason) ? settlement : { ...settlement, verb: 'terminal' }
+function classified(settlement: Settlement, { mayRetry, isOutage }: FailureSettings): Settlement {
+  const { verb, reason, stepFailure, outage } = settlement
+  if (verb !== 'fail') return settlement
+  if (!stepFailure?.isRefusedRepeat && mayRetry?.(reason) === false) return { ...settlement, verb: 'terminal' }
+  return { ...settlement, outage: outage ?? isOutage?.(reason) }
 }
 
 /** The server checks the size and the depth. */
 function completion(output: unknown): Settlement {
   try {
     exactJson(output)
-    return { verb: 'complete', output }
+    return completionOf(output)
   } catch (error) {
     return refusedCompletion(error)
   }

@@ -11,6 +11,7 @@ import type { Job } from '../wire/types.js'
 import { refusal, resultJson } from '../worker/steps/checks.js'
 import { CallTimeoutError } from '../worker/steps/errors.js'
 import type { ChildOutcome, Children } from '../worker/steps/types.js'
+import { storedOptions } from './local-job.js'
 
 /** The server's limit. */
 const DEPTH_MAX = 100
@@ -86,7 +87,14 @@ export class LocalCalls {
     const caller = { queue: parent.queue, id: parent.id, name, depth: (parent.caller?.depth ?? 0) + 1 }
     if (caller.depth > DEPTH_MAX)
       throw refusal(name, `its depth is ${caller.depth}, and the limit is ${DEPTH_MAX}`, 'call')
-    const fields = { id, caller, group: job.group ?? parent.group, steps: this.#stubs, signals: parent.signals }
+    const fields = {
+      ...storedOptions(job),
+      id,
+      caller,
+      group: job.group ?? parent.group,
+      steps: this.#stubs,
+      signals: parent.signals
+    }
     return () => task.run(job.data as never, fields)
   }
 }

@@ -3,10 +3,11 @@
 import { isDeepStrictEqual } from 'node:util'
 
 import { BYTES_IN_CHUNK, chunkJson, type Origin, type StepSource } from '../worker/chunks.js'
-import { SurrogateJoiner } from '../worker/surrogates.js'
+import type { StepStream } from '../worker/steps/local.js'
+import { SurrogateJoiner, type StepName } from '../worker/surrogates.js'
 
 /** @internal */
-export class LocalStream {
+export class LocalStream implements StepStream {
   readonly #task: string
   readonly #values: unknown[]
   /** The step of each of the values, by its index. */
@@ -28,8 +29,12 @@ export class LocalStream {
     else this.#joiner.write(value, json, origin)
   }
 
-  discard(step: StepSource): void {
+  endStep(step: StepName): void {
     this.#joiner.endStep(step)
+  }
+
+  discard(step: StepSource): void {
+    this.endStep(step)
     for (let index = this.#steps.length - 1; index >= 0; index--) {
       if (!isDeepStrictEqual(this.#steps[index], step)) continue
       this.#steps.splice(index, 1)

@@ -10,7 +10,7 @@ import type { ErrorClass } from '../worker/steps/types.js'
 import { CONCURRENCY_MAX, type WorkerOptions } from '../worker/worker.js'
 import type { CostOptions } from './cost.js'
 import type { FailureSettings } from './kind.js'
-import { retryFilterOf } from './retry-filter.js'
+import { outageFilterOf, retryFilterOf } from './retry-filter.js'
 import { pick, SENDER_OPTIONS, sendSettingsOf, type SendSettings } from './sending.js'
 
 const CONCURRENCY = 8
@@ -18,7 +18,7 @@ const CONCURRENCY = 8
 const INTERVAL_MAX_MS = 1e12
 
 const WORKER = ['concurrency', 'timeoutMs', 'groupLimit', 'minPriority', 'maxPriority', 'ignoreGroups']
-const OWN = ['errors', 'schedule', 'logFailures', 'retryOn', 'noRetryOn']
+const OWN = ['errors', 'schedule', 'logFailures', 'retryOn', 'noRetryOn', 'outageOn']
 const OPTIONS = [...SENDER_OPTIONS, ...OWN, ...WORKER]
 const SCHEDULE = ['expression', 'intervalMs', 'timeZone', 'input', 'missed']
 
@@ -63,7 +63,7 @@ export interface TaskOptions<Input = unknown>
   schema?: StandardSchema
   /** The schema of each signal. The task's handles and waits check the data, and refuse other names. Default: any. */
   signals?: SignalSchemas
-  /** The classes that a step's stored error keeps, beside the standard ones and those of `retryOn` and `noRetryOn`. */
+  /** The classes that a step's stored error keeps, beside the standard ones and those of the task's other options. */
   errors?: ErrorClass | readonly ErrorClass[]
   /** A cron expression, an RRULE or an interval, on which the server sends jobs once `work` has run. Default: none. */
   schedule?: string | TaskSchedule<Input> | TaskInterval<Input>
@@ -88,6 +88,12 @@ export interface TaskOptions<Input = unknown>
   retryOn?: ErrorClass | readonly ErrorClass[]
   /** The errors that fail the job without a retry, even if they match `retryOn`. Default: none. */
   noRetryOn?: ErrorClass | readonly ErrorClass[]
+  /**
+   * The errors that mean an outage, matched as for `retryOn`. Only they count for `circuitBreaker`, which it needs. They
+   * use no retry until `maxOpenMs` after the job's first, even if other jobs succeed. Default: any error that five jobs
+   * have in a row.
+   */
+  outageOn?: ErrorClass | readonly ErrorClass[]
   /** Delay before the first retry. Default: 1 s. */
   retryDelayMs?: number
   /** Double the delay after each failure, with jitter. Default: true. */
@@ -108,16 +114,30 @@ export interface Settings extends SendSettings, FailureSettings {
 /** Checks what can be checked without the server. */
 export function settingsOf(options: TaskOptions): Settings {
   refuseUnknown(options, OPTIONS)
-  const { errors, schedule, retryOn, noRetryOn, logFailures = true, concurrency = CONCURRENCY, ...rest } = options
+  const {
+    errors,
+    schedule,
+    retryOn,
+    noRetryOn,
+    outageOn,
+    logFailures = true,
+    concurrency = CONCURRENCY,
+    ...rest
+  } = options
   checkBoolean('logFailures', logFailures)
   checkInteger('concurrency', concurrency, 1, CONCURRENCY_MAX)
   if (rest.timeoutMs !== undefined) checkInteger('timeoutMs', rest.timeoutMs, 1, TIMER_MAX_MS)
+  if (outageOn !== undefined && !rest.circuitBreaker)
+    throw invalidField('circuitBreaker', rest.circuitBreaker, 'true or its settings, because the task has outageOn')
   return {
     ...sendSettingsOf(rest),
-    errors: Object.entries({ errors, retryOn, noRetryOn }).flatMap(([field, given]) => classesOf(field, given) ?? []),
+    errors: Object.entries({ errors, retryOn, noRetryOn, outageOn }).flatMap(
+      ([field, given]) => classesOf(field, given) ?? []
+    ),
     schedule: schedule === undefined ? undefined : scheduleOf(schedule),
     logFailures,
     mayRetry: retryFilterOf(retryOn, noRetryOn),
+    isOutage: outageFilterOf(outageOn),
     worker: { ...pick(rest, WORKER), concurrency }
   }
 }

@@ -56,6 +56,7 @@ export class FlowBuilder {
   readonly #jobs = new Map<string, { prepared: PreparedJob; job: T.FlowJob }>()
   readonly #refs = new Map<JobHandle, string>()
   readonly #generatedIds: string[] = []
+  readonly #sendId = newJobId()
   #isSent = false
 
   /** @internal */
@@ -85,10 +86,7 @@ export class FlowBuilder {
     return handle as JobHandle<Result>
   }
 
-  /**
-   * Sends all jobs or none, in the transaction `db` if it is given. It is safe to repeat after an error. If the first job
-   * has your own `id`, a repeat of a stored flow fails with `job_conflict`.
-   */
+  /** Sends all jobs or none, in the transaction `db` if it is given. It is safe to repeat after an error. */
   enqueue(options: InTransaction = {}): Promise<void> {
     return this.#registry.sending(async () => {
       refuseUnknown(options, ['db'])
@@ -99,8 +97,8 @@ export class FlowBuilder {
       const { queues, session } = this.#registry
       const jobs = members.map(({ job }) => job)
       // A conflict names only the first job, whose ID must show that it was with an earlier try.
-      const idempotent = jobs[0]?.id === this.#generatedIds[0]
-      const send = () => sendFlow(session, jobs, options, idempotent)
+      const handlesConflict = jobs[0]?.id === this.#generatedIds[0]
+      const send = () => sendFlow(session, jobs, options, { sendId: this.#sendId, handlesConflict })
       try {
         await queues.sendTo(queuesOf(members.map(({ prepared }) => prepared)), send)
       } catch (error) {

@@ -1,4 +1,4 @@
-/** The task options `retryOn` and `noRetryOn`. */
+/** The task options `retryOn`, `noRetryOn` and `outageOn`. */
 
 import { CodecError } from '../codec/envelope.js'
 import { RetryAfterError } from '../worker/delays.js'
@@ -19,6 +19,19 @@ export function retryFilterOf(retryOn: unknown, noRetryOn: unknown): RetryFilter
     } catch {
       // A getter or a class's own `instanceof` threw, so nothing matched.
       return !allowed
+    }
+  }
+}
+
+/** Checks the option, and returns a test for the errors that mean an outage, which never throws. */
+export function outageFilterOf(outageOn: unknown): ((error: unknown) => boolean) | undefined {
+  const classes = classesOf('outageOn', outageOn)
+  if (!classes) return undefined
+  return (error) => {
+    try {
+      return matches(error, classes)
+    } catch {
+      return false
     }
   }
 }

@@ -6,10 +6,14 @@
 import { clearTimeout, now, setTimeout } from '../base/clock.js'
 import { MillpondError } from '../base/errors.js'
 import { call, list, toArray } from '../http/api.js'
+import { sendWithFallback } from '../send/newer-fields.js'
+import { rethrowWithClientField, toWire } from '../wire/convert.js'
+import type { JobInput } from '../wire/parts.js'
 import { jobQueuePath } from '../wire/paths.js'
 import { asJson } from '../wire/schema.js'
 import type { Schedule, WorkerInfo } from '../wire/types.js'
 import type { Registry } from './registry.js'
+import { pick, withDeclared } from './sending.js'
 import type { Task } from './task.js'
 
 /**
@@ -51,12 +55,12 @@ export class TaskSchedules {
   async set(task: Task<never>, { lookBackMs = 0, pause = false } = {}): Promise<void> {
     if (!task.settings.schedule) return
     const { input, ...options } = task.settings.schedule
-    const job = { data: asJson(input), priority: task.settings.job.priority }
+    const job = { ...withDeclared(pick(task.settings.job, ['priority'])), data: asJson(input) }
     await task.checkAndPrice(job, 'schedule.input')
     const names = `${[...this.#names].sort().join(' ')} `.slice(0, ANNOTATION_LENGTH_MAX).replace(/ \S*$/, '')
     const annotations = { [TASKS_ANNOTATION]: names, [SETTER_ANNOTATION]: this.#workerId }
     try {
-      const { paused } = await this.#post(task.name, 'schedule', { ...options, job, annotations, lookBackMs })
+      const { paused } = await this.#schedule(task.name, { ...options, job, annotations, lookBackMs })
       if (pause) await this.#post(task.name, 'pauseSchedule')
       this.#seen.set(task.name, { at: now(), paused: pause || paused })
     } catch (error) {
@@ -162,8 +166,17 @@ export class TaskSchedules {
     return toArray(list(this.#registry.session.connection, path, key, this.#request))
   }
 
-  #post(name: string, verb: string, body?: object): Promise<Schedule> {
-    const request = { ...this.#request, body: { ...body, key: name } }
+  #schedule(name: string, options: object): Promise<{ paused?: boolean }> {
+    const { connection } = this.#registry.session
+    const path = `${jobQueuePath(name)}:schedule`
+    const { job, ...fields } = toWire<{ job: JobInput }>({ ...options, key: name })
+    return sendWithFallback<{ paused?: boolean }>(connection, (adapt) =>
+      connection.request('POST', path, { ...this.#request, body: { ...fields, job: adapt(job) } })
+    ).catch(rethrowWithClientField)
+  }
+
+  #post(name: string, verb: string): Promise<Schedule> {
+    const request = { ...this.#request, body: { key: name } }
     return call(this.#registry.session.connection, 'POST', `${jobQueuePath(name)}:${verb}`, request)
   }
 }

@@ -1,7 +1,7 @@
 /** The part of a task's declaration that its senders need. */
 
 import { checkObject, invalidField, isObject } from '../base/errors.js'
-import { toWire } from '../wire/convert.js'
+import { DECLARED, toWire, type Declaring } from '../wire/convert.js'
 import type { StandardSchema } from '../wire/schema.js'
 import { checkName, checkSchema } from '../wire/signals.js'
 import type { SignalSchemas } from '../wire/step-types.js'
@@ -17,7 +17,7 @@ const LIMITING = ['limit', 'cost', 'circuitBreaker'] as const
 export const NEWER = [...FAILURE, ...LIMITING]
 type NewerOption = (typeof NEWER)[number]
 
-const JOB_DEFAULTS: Required<Omit<T.JobOptions, NewerOption>> = {
+export const JOB_DEFAULTS: Required<Omit<T.JobOptions, NewerOption>> = {
   retryLimit: 3,
   retryDelayMs: 1000,
   retryBackoff: true,
@@ -42,6 +42,7 @@ export const QUEUE_DEFAULTS: Required<Omit<T.JobQueueChanges, 'annotations' | 'f
 }
 
 const JOB = [...Object.keys(JOB_DEFAULTS), ...FAILURE, 'priority']
+const SENT = [...JOB, 'cost']
 const QUEUE = [...Object.keys(QUEUE_DEFAULTS), ...NEWER, 'policy', 'fair', 'tierWeights']
 export const SENDER_OPTIONS = [...new Set(['schema', 'signals', ...JOB, ...QUEUE, 'defaultCost'])]
 
@@ -91,17 +92,21 @@ export function pick(options: object, names: string[]): object {
   )
 }
 
-/** Returns the options of one job, with those of its task for the rest. */
-export function withDeclared<Options extends T.SendOptions>(
-  declared: T.SendOptions,
-  given: Options | undefined
-): Options | T.SendOptions {
-  if (given === undefined) return declared
+/** Returns the options of one job, with those of its task for the rest. A retry takes those from a later release. */
+export function withDeclared(declared: T.SendOptions, given: T.SendOptions = {}): T.SendOptions {
   if (!isObject(given)) throw invalidField('options', given, 'an object')
   if (isObject(given.onFailure)) throw invalidField('onFailure', given.onFailure, 'the name of a task or queue')
-  const options: Record<string, unknown> = { ...declared }
+  const options: Record<string, unknown> & T.SendOptions & Declaring = { ...declared }
   for (const [name, value] of Object.entries(given)) if (value !== undefined) options[name] = value
+  const inherited = Object.entries(declared).filter(([name]) => given[name] === undefined)
+  options[DECLARED] = (sent) => unchangedNames(inherited, sent as Record<string, unknown>)
   return options
+}
+
+/** Returns the names of the inherited options that middleware has left alone, or nothing for a job without options. */
+function unchangedNames(inherited: [string, unknown][], sent: Record<string, unknown>): string[] | undefined {
+  if (SENT.every((name) => sent[name] === undefined)) return undefined
+  return inherited.flatMap(([name, value]) => (sent[name] === value ? [name] : []))
 }
 
 function nameOf(field: string, given: unknown, expected: string): string | null | undefined {

@@ -2,7 +2,6 @@
 
 import { checkFunction, checkObject, hasCode, invalidField, MillpondError, TerminalError } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
-import { newJobId } from '../base/ids.js'
 import { recordSends, type RecordedSend } from '../http/recording.js'
 import type { WorkContext } from '../queues/handler.js'
 import type { JobBatch } from '../queues/job-batches/handle.js'
@@ -19,11 +18,12 @@ import { costOf } from './cost.js'
 import { JobHandle, type Sent } from './handle.js'
 import { taskJob, type TaskJob } from './job.js'
 import { LocalCalls } from './local-calls.js'
+import { localJob } from './local-job.js'
 import { LocalStream } from './local-stream.js'
 import { settingsOf, type Settings, type TaskOptions } from './options.js'
 import type { RefusedInputs } from './refused-inputs.js'
 import { linkedQueues } from './sender-queues.js'
-import { checkDeclaredName, QUEUE_DEFAULTS, withDeclared, type Arguments } from './sending.js'
+import { checkDeclaredName, withDeclared, type Arguments } from './sending.js'
 
 /** Returning completes the job with that result, which must be JSON. Throwing fails the attempt. */
 export type TaskHandler<Input, Output, Signals extends SignalSchemas = SignalSchemas> = (
@@ -170,7 +170,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
 
   /**
    * Calls the handler here, without a server, as for a unit test. The input goes through JSON and the schema. The job
-   * has an `id`, a `retryCount` of 0, its `retryLimit` and calls that do nothing, unless the second argument replaces them.
+   * has the fields of a first attempt and calls that do nothing, unless the second argument replaces them.
    * Steps and the children of calls run, and sleeps return at once.
    */
   run(...args: Arguments<Input, JobStub>): Promise<Output>
@@ -183,24 +183,21 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     checkObject('steps', stubs)
     const data = asJson(input)
     const stream = new LocalStream(this.name, emitted)
+    const { schema, cost } = this.settings
+    const parsed = schema ? await parse(schema, data, { subject: this.#subject }) : data
+    const fetched = localJob(this.name, this.settings, data)
+    if (cost && fields.cost === undefined)
+      fetched.cost = costOf(cost, parsed, { subject: this.#subject, hidesValues: false })
     const job: JobStub = {
-      ...{ id: newJobId(), queue: this.name, data, retryCount: 0, signal: new AbortController().signal },
-      retryLimit: this.settings.job.retryLimit ?? QUEUE_DEFAULTS.retryLimit,
+      ...fetched,
+      signal: new AbortController().signal,
       ...{ progress() {}, log() {}, complete: ({ output }) => Promise.resolve(output as never) },
       emit: (value) => stream.emit(value, steps.chunkOrigin() ?? {}),
       parentOutputs: () => Promise.resolve({} as never),
       ...fields
     }
-    const { schema } = this.settings
-    const parsed = schema ? await parse(schema, data, { subject: this.#subject }) : data
     const calls = new LocalCalls(this.registry, job, stubs)
-    const journal = new LocalJournal(
-      String(job.id),
-      this.name,
-      job.signals ?? {},
-      calls.run.bind(calls),
-      stream.discard.bind(stream)
-    )
+    const journal = new LocalJournal(String(job.id), this.name, job.signals ?? {}, calls.run.bind(calls), stream)
     const steps = new HandlerSteps(() => journal)
     steps.settings = this.settings
     const step = withStubs(steps.calls.step, stubs)
@@ -236,9 +233,16 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   /** @internal Runs one attempt. Without `refused`, input that the schema refuses fails the job at once. */
   attempt(refused: RefusedInputs | undefined, job: T.ActiveJob, context: WorkContext, steps: HandlerSteps): unknown {
     steps.settings = this.settings
-    const handle = (input: unknown) => this.#handler?.(input, taskJob(this.queue, job, context))
+    const run = (input: unknown) => this.#handler?.(input, taskJob(this.queue, job, context))
     const { schema } = this.settings
-    if (!schema) return handle(job.data)
+    if (!schema) return run(job.data)
+    // The failure task needs the parsed input even if the job ends before it has stored a step.
+    const handle = (input: unknown) => {
+      const saving = job.onFailure ? steps.saveInput() : undefined
+      return saving ? saving.then(() => run(input)) : run(input)
+    }
+    const sourceTask = job.source && this.registry.tasks.get(job.source.queue)
+    const parseData = () => parse(schema, job.data, { subject: this.#subject, hidesValues: this.#hidesValues })
     const refuse = async (error: unknown) => {
       // An error of the validator itself is retried.
       if (!hasCode(error, 'invalid_field')) throw error
@@ -247,9 +251,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     }
     let input: unknown
     try {
-      input = steps.input(job.data, () =>
-        parse(schema, job.data, { subject: this.#subject, hidesValues: this.#hidesValues })
-      )
+      input = steps.input(job.data, parseData, sourceTask?.settings.schema === schema)
     } catch (error) {
       return refuse(error)
     }

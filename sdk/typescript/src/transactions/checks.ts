@@ -95,7 +95,7 @@ const FIELDS = Object.keys(CHECKS) as (keyof typeof CHECKS)[]
 /** Checks the bounds of each field. `path` precedes the fields in errors, and `others` are further known fields. */
 export function checkJob({ data, ...input }: JobInput, path: string, others: string[] = []): void {
   const job = fromWire<NewJob<unknown>>(input)
-  refuseUnknown(job, [...FIELDS, ...others])
+  refuseUnknown(job, [...FIELDS, 'declaredOptions', ...others])
   for (const [name, value] of Object.entries(job)) {
     if (value !== null) CHECKS[name as keyof typeof CHECKS]?.(path + name, value)
     checkJson(path + name, value, DATA_BYTES_MAX)

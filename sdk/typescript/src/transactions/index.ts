@@ -43,7 +43,7 @@ export async function sendInTransaction(
   const run = async (carrier?: TraceContext) => {
     for (const [index, job] of jobs.entries()) await checkQueues(transaction, queue, job, pathOf(index))
     let sent = 0
-    for (const chunk of statementChunks(await traced(transaction, jobs, carrier))) {
+    for (const chunk of statementChunks(await adapted(transaction, jobs, carrier))) {
       await transaction.call('send', queue, chunk, (index) => pathOf(sent + index))
       sent += chunk.length
     }
@@ -76,7 +76,7 @@ export async function flowInTransaction(
     if (missing !== undefined) throw invalidField(`${path}dependsOn`, missing, 'the ref of a job in the flow')
     await checkQueues(transaction, job.queue, job, path)
   }
-  const jobs = await traced(transaction, inputs.map(withId), carrier)
+  const jobs = await adapted(transaction, inputs.map(withId), carrier)
   await transaction.call('flow', first.queue, jobs, listPath)
   return Object.fromEntries(jobs.map(({ ref, id }) => [ref, id]))
 }
@@ -96,7 +96,7 @@ export async function publishInTransaction(
   checkJob(input, '')
   const queue = await queueForEvent(session.connection, transaction, taskNames)
   await transaction.check()
-  const [job] = await traced(transaction, [input], carrier)
+  const [job] = await adapted(transaction, [input], carrier)
   // Without a queue there are no subscribers.
   if (queue !== undefined) await transaction.call('publish', queue, { event, job })
 }
@@ -122,8 +122,10 @@ export async function batchInTransaction(
   const queue = all[0]?.queue ?? (id && (await queueForBatch(connection, transaction, id)))
   if (queue === undefined) throw new MillpondError('job_not_found', `batch ${id} does not exist`, { value: id })
   await transaction.checkBatches()
-  const jobs = body.jobs.map((job) => ('repeat' in job ? job : withId(job)))
-  const item = { ...body, id, final_job: body.final_job && withId(body.final_job), jobs }
+  const accepted = await adapted(transaction, all, undefined)
+  const jobs = accepted.slice(0, body.jobs.length).map((job) => ('repeat' in job ? job : withId(job)))
+  const final = accepted[body.jobs.length]
+  const item = { ...body, id, final_job: final && withId(final), jobs }
   const createdId = await transaction.call(id === undefined ? 'createBatch' : 'addToBatch', queue, item, pathOf)
   return id ?? createdId
 }
@@ -151,12 +153,15 @@ async function checkQueues(transaction: Transaction, name: string, job: JobInput
   for (const other of [job.dead_letter, job.on_complete, job.on_failure]) if (other) await transaction.queue(other)
 }
 
-async function traced<Job extends JobInput>(
+/** Gives jobs their trace context, and removes the fields that the SQL functions would refuse. */
+async function adapted<Job extends JobInput>(
   transaction: Transaction,
   jobs: Job[],
   carrier: TraceContext | undefined
 ): Promise<Job[]> {
+  if (jobs.some((job) => job.declared_options) && !(await transaction.supports('sql_options')))
+    jobs = jobs.map((job) => ({ ...job, declared_options: undefined }))
   if (!carrier && !jobs.some((job) => job.trace_context)) return jobs
-  const accepted = await transaction.acceptsContexts()
+  const accepted = await transaction.supports('trace_context')
   return jobs.map((job) => (accepted ? withCarrier(job, carrier) : withoutCarrier(job)))
 }

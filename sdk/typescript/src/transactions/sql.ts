@@ -15,7 +15,7 @@ export interface SqlExecutor {
 
 /**
  * The call that each statement makes per `item`. `$1` is a queue, `$2` the options, and `MILLPOND` the schema.
- * `item->'fence'` names the attempt.
+ * `item->'fence'` names the attempt, and has the call's other options.
  */
 const CALLS = {
   verify: 'true',
@@ -43,6 +43,17 @@ const HAS_TRACING = `
   select 'true' as result from pg_attribute a
   join pg_class c on c.oid = a.attrelid join pg_namespace n on n.oid = c.relnamespace
   where n.nspname = $1::text and c.relname = 'jobs' and a.attname = 'trace_context'`
+
+/** Returns a row if the server's schema `$1` has version 20 or later. A role need not be allowed to call the function. */
+const HAS_OPTIONS = `
+  select 'true' as result from pg_proc p join pg_namespace n on n.oid = p.pronamespace
+  where n.nspname = $1::text and p.proname = 'schema_version'
+    and case when p.proname = 'schema_version' then substring(pg_get_functiondef(p.oid) from 'RETURN ([0-9]+)')::integer end >= 20`
+
+/** What the SQL functions of older servers refuse. `sql_options` are `declared_options`, `null_output` and `confirmed`. */
+const PROBES = { trace_context: HAS_TRACING, sql_options: HAS_OPTIONS }
+
+export type SqlFeature = keyof typeof PROBES
 
 export interface SqlTarget {
   connection: Connection
@@ -114,18 +125,23 @@ export function resultOf(row: unknown): string {
   return String((columns.find(([name]) => /result/i.test(name)) ?? columns[0])?.[1])
 }
 
-const hasTracing = new WeakSet<Connection>()
+const found = { trace_context: new WeakSet<Connection>(), sql_options: new WeakSet<Connection>() }
 
 /**
- * Returns whether the SQL functions accept trace contexts. This is checked first, because the refusal of an older
+ * Returns whether the SQL functions have a feature. This is checked first, because the refusal of an older
  * server would abort the caller's transaction.
  */
-export async function acceptsContexts(connection: Connection, db: SqlExecutor, schema: string): Promise<boolean> {
-  if (hasTracing.has(connection)) return true
-  if (!connection.server.supports('trace_context')) return false
-  const { rows } = await db.executeSql(HAS_TRACING, [schema])
-  if (rows.length === 0) connection.server.noteLacking('trace_context')
-  else hasTracing.add(connection)
+export async function sqlSupports(
+  connection: Connection,
+  db: SqlExecutor,
+  schema: string,
+  feature: SqlFeature
+): Promise<boolean> {
+  if (found[feature].has(connection)) return true
+  if (!connection.server.supports(feature)) return false
+  const { rows } = await db.executeSql(PROBES[feature], [schema])
+  if (rows.length === 0) connection.server.noteLacking(feature)
+  else found[feature].add(connection)
   return rows.length > 0
 }
 

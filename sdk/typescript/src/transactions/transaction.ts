@@ -8,13 +8,14 @@ import { jobQueuePath } from '../wire/paths.js'
 import { knownDatabases } from './database-id.js'
 import { executorOf, invalidDb, notInTransaction, type Db } from './db.js'
 import {
-  acceptsContexts,
   callSql,
   DEFAULT_SCHEMA,
   resultOf,
+  sqlSupports,
   TRANSACTION_ID,
   type SqlCall,
-  type SqlExecutor
+  type SqlExecutor,
+  type SqlFeature
 } from './sql.js'
 
 /** Returns a row if the schema `$1` has the function `$2`. Calling a missing one would abort the transaction. */
@@ -90,9 +91,9 @@ export class Transaction {
     throw invalidDb(`needs a server of version 0.5.0 or later for a batch. ${REMEDY}`)
   }
 
-  async acceptsContexts(): Promise<boolean> {
+  async supports(feature: SqlFeature): Promise<boolean> {
     await this.check()
-    return acceptsContexts(this.#connection, this.#db, this.#schema)
+    return sqlSupports(this.#connection, this.#db, this.#schema, feature)
   }
 
   /** Calls a function once and returns its result. `pathOf` gives the prefix of a job's fields in errors. */

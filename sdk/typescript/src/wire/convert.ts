@@ -9,7 +9,7 @@ import { checkObject, invalidField, isObject, MillpondError } from '../base/erro
 /** Fields whose values, including their keys, belong to the user. */
 const VERBATIM = new Set([
   ...['data', 'output', 'result', 'progress', 'annotations', 'tiers', 'extensions', 'error', 'replay', 'input'],
-  ...['traceContext', 'trace_context', 'tierWeights', 'tier_weights']
+  ...['traceContext', 'trace_context', 'tierWeights', 'tier_weights', 'source_input']
 ])
 const TIME = /^(time|.*_time|start_at|seen_at|started_at|.*_until|since|until|deadline)$/
 const DURATIONS = new Set([
@@ -29,13 +29,20 @@ function isDuration(key: string, parent?: string): boolean {
 
 export interface Field {
   name: string
-  kind: 'verbatim' | 'time' | 'duration' | 'declaration' | 'other'
+  kind: 'verbatim' | 'time' | 'duration' | 'declaration' | 'null_output' | 'other'
   /** The last time or duration of this field, which the jobs of one response often share. */
   last?: { text: string; ms: number }
 }
 
 /** Converted names, cached because responses repeat them for every job. */
 const clientFields = new Map<string, Field>()
+
+/** The key of a task's job for a function that lists which of its options, as they are sent, the task has declared. */
+export const DECLARED = Symbol('declared options')
+
+export interface Declaring {
+  [DECLARED]?: (options: object) => string[] | undefined
+}
 
 /** Converts options into a request body. `parent` is the option that holds them. */
 export function toWire<Body = Record<string, unknown>>(options: object, parent?: string): Body {
@@ -55,6 +62,8 @@ export function toWire<Body = Record<string, unknown>>(options: object, parent?:
       body[snake] = VERBATIM.has(name) ? value : valueToWire(name, value)
     }
   }
+  const declared = (options as Declaring)[DECLARED]?.(options)
+  if (declared) body.declared_options = declared.map(wireName)
   return body as Body
 }
 
@@ -108,6 +117,7 @@ export function convertField(result: Record<string, unknown>, key: string, value
   if (field.kind === 'verbatim' || value === null) result[field.name] = value
   else if (field.kind === 'time') result[field.name] = new Date(milliseconds(field, value as string))
   else if (field.kind === 'duration') result[field.name] = milliseconds(field, value as string)
+  else if (field.kind === 'null_output') result.output = null
   else if (field.kind === 'declaration') result[field.name] = declarationOf(value as object)
   else result[field.name] = fromWire(value)
 }
@@ -131,7 +141,7 @@ export function milliseconds(field: Field, text: string): number {
 export function clientField(key: string, parent?: string): Field {
   const name = key.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase())
   if (isDuration(key, parent)) return { name: `${name}Ms`, kind: 'duration' }
-  if (key === 'declaration') return { name, kind: key }
+  if (key === 'declaration' || key === 'null_output') return { name, kind: key }
   return { name, kind: VERBATIM.has(key) ? 'verbatim' : TIME.test(key) ? 'time' : 'other' }
 }
 

@@ -80,6 +80,11 @@ export interface StepOptions {
    * fallback's. Default: false, so the chunks of a caught or final failure stay.
    */
   discardFailedChunks?: boolean
+  /**
+   * Whether its failures count for the circuit breaker. With `false` they use its `retries` even in an outage, so that
+   * the handler reaches a fallback. That also covers a failure of the job that passes its error on. Default: true.
+   */
+  circuitBreaker?: boolean
 }
 
 export interface StepContext {
@@ -134,7 +139,7 @@ export interface JobStep {
   error?: unknown
   /** How often a `run` was tried, if it has failed at all. */
   tries?: number
-  /** The tries that used none of its `retries`, because a circuit breaker was open. */
+  /** The tries that used none of its `retries`, because of an outage. */
   triesRefunded?: number
   /** True for a failure after the step's own `retries`. */
   final?: boolean

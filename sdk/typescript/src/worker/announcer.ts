@@ -64,7 +64,7 @@ function failureLine(
   const text = [own, ...causes.slice(-1)].map(headingOf).join('; caused by ')
   const attempt = `attempt ${retryCount + 1} of ${retryLimit + 1}`
   const fate = retried ? 'will be retried' : 'will not be retried'
-  const refund = requests.isRefunded ? ' without using a retry, because the circuit breaker is open' : ''
+  const refund = requests.isRefunded ? ' without using a retry, because of an outage' : ''
   const place = step === undefined ? '' : ` at step ${JSON.stringify(step)}`
   return `millpond: task ${queue}: job ${id} failed${place} in ${attempt} and ${fate}${refund}: ${text}`
 }

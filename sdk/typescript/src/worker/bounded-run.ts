@@ -12,6 +12,8 @@ import { isOutage, isProxyPage, pauseBeforeRetry, STOP_MARGIN_MS, TRY_TIMEOUT_MS
 import type { Session } from './session.js'
 
 const IDLE_CHECK_INTERVAL_MS = 20
+/** How often a drain that waits for a rate limit asks again, since the job can be cancelled or the limit raised. */
+const LIMIT_CHECK_INTERVAL_MS = 1000
 /** How long a drain waits for the server. A takeover by another server is much shorter. */
 const DRAIN_OUTAGE_MAX_MS = 60_000
 /** Network errors, and the SQLSTATEs of a database that is full, stopping or starting. */
@@ -23,7 +25,7 @@ const DATABASE_OUTAGE_MESSAGES = /^(Connection terminated|timeout expired)/
 export interface RunLimits {
   /**
    * Whether to stop once no job is running and none can start. Jobs that wait for a time, a retry or a limit stay
-   * queued. The call then resolves only when the worker has stopped. Default: false.
+   * queued, except those that a rate limit admits before `maxMs`. The call then resolves only when the worker has stopped. Default: false.
    */
   drain?: boolean
   /**
@@ -41,6 +43,8 @@ export interface DrainedWorker {
   readonly isHandling: boolean
   /** Increases with each fetch that may have leased a job. */
   readonly activity: number
+  /** When a rate limit may admit a ready job, as of the last recheck, or infinity. */
+  readonly admissionAt: number
   /** Makes a fetch due. */
   recheck(): void
 }
@@ -79,6 +83,10 @@ export class BoundedRun {
     this.drains = drains
     this.#session = session
     this.#deadline = maxMs === undefined ? undefined : now() + maxMs
+  }
+
+  get hasDeadline(): boolean {
+    return this.#deadline !== undefined
   }
 
   /** Reads the clock, because a handler that blocks the event loop delays the timer. */
@@ -165,8 +173,19 @@ export class BoundedRun {
 
   async #drain(workers: readonly DrainedWorker[], subject: Subject): Promise<void> {
     const { signal } = this.#ended
-    const { watchers } = this.#session
     this.#workers = workers
+    while (!signal.aborted) {
+      await this.#untilNoneCanStart(workers, subject)
+      const admissionAt = Math.min(...workers.map((worker) => worker.admissionAt))
+      if (admissionAt >= (this.#deadline ?? -Infinity)) break
+      await sleep(Math.min(Math.max(admissionAt - now(), IDLE_CHECK_INTERVAL_MS), LIMIT_CHECK_INTERVAL_MS), signal)
+    }
+    this.#ended.abort()
+  }
+
+  async #untilNoneCanStart(workers: readonly DrainedWorker[], subject: Subject): Promise<void> {
+    const { signal } = this.#ended
+    const { watchers } = this.#session
     const activity = () => workers.reduce((sum, worker) => sum + worker.activity, 0)
     const untilIdle = async () => {
       while (!signal.aborted && !workers.every(({ isIdle }) => isIdle)) await sleep(IDLE_CHECK_INTERVAL_MS, signal)
@@ -180,7 +199,6 @@ export class BoundedRun {
       await untilAborted(signal, watchers.acknowledge())
       for (const worker of workers) worker.recheck()
     }
-    this.#ended.abort()
   }
 
   /** A worker retries silently at first, so an outage at the limit would otherwise look like an empty queue. */

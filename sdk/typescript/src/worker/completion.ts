@@ -73,9 +73,16 @@ export async function completeInTransaction(
   const lease = running?.queue === queue && running.job.leaseGeneration === leaseGeneration ? running : undefined
   const fence = { lease_generation: leaseGeneration }
   const renew = async () =>
-    lease?.renew() ?? (await session.batcher.settle('touch', queue, { id, ...fence })) !== 'stale'
-  for (let renewals = 0; (await transaction.call('complete', queue, { id, fence, output })) !== 'true'; renewals++) {
-    // After an outage, a lease is overdue in SQL until the server has extended it.
+    lease?.confirm() ?? (await session.batcher.settle('touch', queue, { id, ...fence })) !== 'stale'
+  const hasOptions = await transaction.supports('sql_options')
+  const itemOf = (confirmed: boolean) => {
+    if (!hasOptions) return { id, fence, output }
+    const isNull = output === null
+    return { id, fence: { ...fence, confirmed, null_output: isNull || undefined }, output: output ?? undefined }
+  }
+  for (let renewals = 0; (await transaction.call('complete', queue, itemOf(renewals > 0))) !== 'true'; renewals++) {
+    // After an outage, a lease is overdue in SQL until the server has extended it. A heartbeat also confirms it for a
+    // snapshot from before the queue allowed settlement from SQL.
     if (renewals === SQL_RENEWALS_MAX || !(await renew())) throw leaseLost(id)
   }
   lease?.beginCommit()

@@ -35,6 +35,8 @@ export interface Fetched<Job = FetchedJob> {
   /** When the request was sent, which is the earliest time that the leases can have started. */
   sentAt: number
   completedIds?: string[]
+  /** With `include_limit_delay`: the time until a rate limit may admit a ready job, if no job was returned. */
+  limitDelay?: string
   /** Whether the heartbeat thread abandoned the fetch. It then has no jobs, but its completions count. */
   isAbandoned?: boolean
 }
@@ -167,7 +169,7 @@ export class Fetcher {
         return { jobs: [], sentAt, completedIds: response.completed_ids, isAbandoned: true }
       }
       if (number !== undefined) this.#timeouts.noteLatency(queue, now() - sentAt)
-      return { jobs: response.jobs, sentAt, completedIds: response.completed_ids }
+      return { jobs: response.jobs, sentAt, completedIds: response.completed_ids, limitDelay: response.limit_delay }
     } catch (error) {
       this.#lastFetchPassed = false
       if (number === undefined) throw error

@@ -61,16 +61,20 @@ export class LeaseRequests {
   /** Sends a settlement, and repeats it through an outage unless its report may be the cause. */
   async settle(
     verb: Verb,
-    { output, outputError, delayMs, waitFor, resumeAfterMs, stepFailure }: Settlement,
+    { output, outputError, delayMs, waitFor, resumeAfterMs, stepFailure, outage, keepsNull }: Settlement,
     report?: Report
   ) {
     const { session, queue, loop } = this.#owner
     const { id, leaseGeneration: lease_generation } = this.#job
     const delay = delayMs === undefined ? undefined : duration('delayMs', delayMs)
+    const { server } = session.connection
+    const sendsNull = keepsNull && server.supports('null_output')
     const job = {
       id,
       lease_generation,
-      output,
+      output: sendsNull ? undefined : output,
+      null_output: sendsNull || undefined,
+      outage: verb === 'fail' && server.supports('outage') ? outage : undefined,
       output_error: outputError,
       delay,
       wait_for: waitFor,

@@ -12,6 +12,7 @@ import type { AbortReason } from '../wire/generated.js'
 import { chunkJson, type Origin } from './chunks.js'
 import type { HeartbeatThread } from './heartbeat/thread.js'
 import { LeaseRequests } from './lease-requests.js'
+import { noteOutageRefusal } from './outage.js'
 import type { Owner } from './owner.js'
 import { Reporter, type Report } from './reporter.js'
 import type { RunningLease } from './session.js'
@@ -141,6 +142,12 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
   /** Sends a heartbeat, and returns whether the lease is still held. Concurrent calls share one. */
   renew(): Promise<boolean> {
     return (this.#renewal ??= this.#touch().finally(() => (this.#renewal = undefined)))
+  }
+
+  /** Like `renew`, but never shares a heartbeat that was sent before this call. */
+  async confirm(): Promise<boolean> {
+    await this.#renewal?.catch(() => {})
+    return this.renew()
   }
 
   /** Repeats a handler's call through an outage, for as long as the lease is held. */
@@ -287,6 +294,10 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
       // Unlike a refusal of the output, this can pass, as when a key service is down.
       if (verb === 'complete' && error instanceof CodecError)
         return this.#store({ verb: 'fail', output: storedError(error), reason: error })
+      if (settlement.keepsNull && this.#owner.session.connection.server.noteRefusal('null_output', error))
+        return this.#store({ ...settlement, keepsNull: false })
+      if (settlement.outage !== undefined && noteOutageRefusal(this.#owner, error))
+        return this.#store({ ...settlement, outage: undefined })
       // An older server cannot record the reason, and the completion matters more.
       if (settlement.outputError && hasCode(error, 'unknown_field')) return this.#store({ verb })
       if (settlement.resumeAfterMs && hasCode(error, 'unknown_field'))

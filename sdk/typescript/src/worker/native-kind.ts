@@ -27,6 +27,11 @@ export const NATIVE_KIND: Omit<WorkerKind<ActiveJob>, 'run'> = {
   }
 }
 
+/** Returns the settlement for what a handler has returned. */
+export function completionOf(output: unknown): Settlement {
+  return { verb: 'complete', output, keepsNull: output === null }
+}
+
 export function failure(reason: unknown): Settlement {
   return { verb: reason instanceof TerminalError ? 'terminal' : 'fail', output: storedError(reason), reason }
 }

@@ -29,7 +29,7 @@ export function nativeTracing(connection: Connection, enabled: boolean): Instrum
 export interface RunningLease {
   readonly queue: string
   readonly job: LeasedJob
-  renew(): Promise<boolean>
+  confirm(): Promise<boolean>
   beginCommit(): void
   noteSettled(by: 'application' | 'handler'): void
   sendReports(): Promise<void> | undefined

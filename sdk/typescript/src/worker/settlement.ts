@@ -34,6 +34,8 @@ export interface StepFailure {
   isFinal: boolean
   /** Set if the attempt has ended in place of a step's repeat, which the job's retry makes up for. */
   isRefusedRepeat?: true
+  /** Whether all of them have `circuitBreaker: false`. */
+  skipsBreaker?: boolean
   /** Set if it has passed none on, although steps have failed that its retry will not run again. */
   caught?: { steps: string[]; remedy: string } | undefined
 }
@@ -59,6 +61,10 @@ export interface Settlement {
   uncertain?: boolean
   /** For `none`: whether the handler's transaction is known to have completed the job. */
   committed?: boolean
+  /** For `fail`: whether it counts for the circuit breaker. Default: the server decides. */
+  outage?: boolean | undefined
+  /** For `complete`: whether the output is a `null` that readers must get, instead of no output. */
+  keepsNull?: boolean
   /** For `complete`: why there is no output. */
   outputError?: string
   /** Whether this replaces a settlement whose output was refused, and has no replacement itself. */

@@ -114,6 +114,7 @@ export class Worker {
   /** The number of calls of `recheck`, and how many of them preceded a fetch that has returned. */
   #rechecksAsked = 0
   #rechecksDone = 0
+  #admissionAt = Infinity
   /** The fetches that may have leased a job. */
   #leasingFetches = 0
   #handlingCount = 0
@@ -231,6 +232,11 @@ export class Worker {
   /** @internal A fetch whose response was lost counts too, because its jobs return to the queue. */
   get activity(): number {
     return this.#leasingFetches + this.#watch.fetcher.abandonedCount
+  }
+
+  /** @internal */
+  get admissionAt(): number {
+    return this.#admissionAt
   }
 
   /** @internal Why the worker is stuck, if it is and it has vitals. */
@@ -375,16 +381,28 @@ export class Worker {
   /** `longPoll` is for a server without watches. */
   async #fetch(longPoll: boolean): Promise<void> {
     const { signal } = this.#stopping
-    const request = { ...this.#request, max_jobs: this.#maxJobs(), wait: longPoll ? LONG_POLL : undefined }
+    const { server } = this.#owner.session.connection
+    const rechecks = this.#rechecksAsked
+    const asksForDelay =
+      rechecks > this.#rechecksDone && this.#boundedRun?.hasDeadline && server.supports('include_limit_delay')
+    const request = {
+      ...this.#request,
+      max_jobs: this.#maxJobs(),
+      wait: longPoll ? LONG_POLL : undefined,
+      include_limit_delay: asksForDelay || undefined
+    }
     const release = this.#reserve(request.max_jobs)
     const controls = longPoll ? { signal } : { stopping: signal, heartbeats: this.#kind.blocking?.thread }
     const onTry = (deadline: number) => this.#vitals?.noteActive(deadline)
-    const rechecks = this.#rechecksAsked
     const fetching = this.#watch.fetcher.fetch(this.#owner.queue, request, { ...controls, onTry, untraced: true })
     const fetched = await fetching.catch((error: unknown) => {
       release()
+      // The recheck is still due, so the next fetch goes without the field.
+      if (asksForDelay && server.noteRefusal('include_limit_delay', error)) return undefined
       rethrowWithClientField(error)
     })
+    if (!fetched) return
+    if (rechecks > this.#rechecksDone) this.#admissionAt = now() + parseFloat(fetched.limitDelay ?? 'Infinity') * 1000
     this.#rechecksDone = Math.max(this.#rechecksDone, rechecks)
     this.#beginAll(fetched, request.max_jobs, release())
   }

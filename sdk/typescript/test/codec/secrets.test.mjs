@@ -17,6 +17,11 @@ import { codecOf, schemaOf, SECRET } from './support.mjs'
 const secret = { task: SECRET, [SECRET]: 1 }
 const CONTROL = 'planted-log-line'
 
+function withAttributes() {
+  const inner = () => Object.assign(new Error('refused'), { body: [SECRET] })
+  return Object.assign(new AggregateError([inner()], 'the request failed', { cause: inner() }), { body: [SECRET] })
+}
+
 /** Sends in every way. `within` calls its argument with the options of a send. */
 async function sends(app, name, within) {
   const queue = app.jobQueue(name)
@@ -77,6 +82,8 @@ async function handlers(app, transact) {
       assert.equal(error.schemaIssues.length, 1)
       throw error
     },
+    attributes: () => Promise.reject(withAttributes()),
+    'attributes in a step': (job) => job.step('ask', faults.attributes, { retries: 1, retryDelayMs: 0 }),
     signal: (job) => job.receiveSignal('go', { schema: quoting }),
     chunk: (job) => job.emit(SECRET.repeat(6000))
   }
@@ -101,12 +108,16 @@ async function handlers(app, transact) {
   for (const fault of Object.keys(faults)) {
     const failed = await failing.enqueue([fault, secret])
     if (fault === 'signal') await failed.sendSignal('go', secret)
-    await assert.rejects(failed.result(), /does not match its schema|chunk is/)
+    await assert.rejects(failed.result(), /does not match its schema|chunk is|request failed/)
   }
+  const failed = await failing.enqueue(['attributes in a step', secret])
+  const { cause: stored } = await failed.result().catch((error) => error)
+  for (const error of [stored, (await failed.steps())[0].error])
+    assert.deepEqual([error.body, error.cause.body, error.errors[0].body], Array(3).fill([SECRET]))
   await (await failing.enqueue(['cancelled', secret], { delayMs: 3_600_000 })).cancel()
   const { id } = await strict.queue.send(secret)
   await eventually('the refusal is logged', async () => (await strict.queue.getJob(id)).logs?.length)
-  await eventually('every ending is copied', () => copies.length === 7)
+  await eventually('every ending is copied', () => copies.length === 10)
   assert.deepEqual(copies.shift(), [secret, secret])
   for (const [input] of copies) assert.deepEqual(input[1], secret)
 }

@@ -23,6 +23,10 @@ const PARTS = {
   failedStep: ({ job, name, say, once }) => job.step(name, () => (say(), once())),
   retriedStep: ({ job, name, say, once }) => job.step(name, () => (say(), once()), { retries: 1, retryDelayMs: 0 }),
   caughtStep: ({ job, name, say }) => job.step(name, () => (say(), Promise.reject(new Error('no')))).catch(() => {}),
+  discardedStep: ({ job, name, say }) =>
+    job
+      .step(name, () => (job.emit('failed'), Promise.reject(new Error('no'))), { discardFailedChunks: true })
+      .catch(say),
   parallel: ({ job, name, say }) => Promise.all([job.step(name, say), job.step('quiet', () => {})]),
   cleanedUp: ({ job, name, say, flaky }) => flaky('work').finally(() => (say(), job.step(name, () => {}))),
   undone: ({ job, name, say, flaky }) =>

@@ -12,6 +12,7 @@ export class Checker {
   #keys = new Map()
   #stored = new Set()
   #children = new Set()
+  #lines = new Set()
   #case
   /** Whether a retry has undone a failure that had led to further calls. Shared names can then mean other sites. */
   #hasForked = false
@@ -60,6 +61,14 @@ export class Checker {
   childCreated(site) {
     if (this.#identifiesSites) assert.ok(!this.#children.has(site), `the child ${site} was created twice`)
     this.#children.add(site)
+  }
+
+  /** A resumed run skips only lines that are in the log, and repeats none that follow an outcome on which a step has depended. */
+  logged(site, line, { isResumed, isSkipped }) {
+    if (isSkipped) assert.ok(isResumed && (this.#lines.has(line) || this.#hasForked), `the line ${line} is lost`)
+    else if (isResumed && !this.#case.deploy && !this.#hasForked)
+      assert.ok(!this.#lines.has(line) || !this.#fixed.some((event) => event.site === site), `${line} is logged again`)
+    this.#lines.add(line)
   }
 
   stepStored(site) {

@@ -14,6 +14,7 @@ export class MemoryServer {
   #clock
   #linger
   #awaited
+  #resumes = false
   #signals = []
   #signalCount = 0
   /** By the number of their call. */
@@ -33,6 +34,7 @@ export class MemoryServer {
       queue: 'q',
       leaseGeneration,
       retryCount,
+      resumed: this.#resumes,
       retryLimit: RETRY_LIMIT,
       expireInMs: 900_000,
       stepCount: steps.length
@@ -60,6 +62,7 @@ export class MemoryServer {
   }
 
   fail(isTerminal) {
+    this.#resumes = false
     this.state = isTerminal || this.retryCount === RETRY_LIMIT ? 'failed' : 'ready'
     this.retryCount += 1
   }
@@ -67,6 +70,7 @@ export class MemoryServer {
   #settle(verb, { wait_for, failed_steps = [] }, isTerminal) {
     for (const number of failed_steps) this.steps[number].superseded = !this.steps[number].final
     this.#awaited = wait_for
+    this.#resumes = verb === 'release' && failed_steps.length === 0
     if (verb === 'complete') this.state = 'completed'
     else if (verb === 'fail') this.fail(isTerminal)
     else this.state = wait_for?.every((number) => this.steps[number].state === 'pending') ? 'suspended' : 'ready'

@@ -94,6 +94,7 @@ class Run {
   unstarted = new Set()
   lost = new Set()
   #seen = []
+  #lines = []
   /** What the handler had seen when it called each child. */
   #seenBefore = new Map()
   /** By name, the site of a failure that has read its key, until a step of that name, a sleep, a wait or a call follows it. */
@@ -107,7 +108,8 @@ class Run {
     const session = new Session(fakeConnection((_, path, options) => this.#request(path, options)))
     const owner = { session, queue: 'q', report() {}, timeoutMs: ({ expireInMs }) => expireInMs, loop: this.#loop }
     const kind = jobKind(session, (leased, job) => this.#handle(leased, job))
-    new Attempt(owner, kind, [world.server.fetch(String(number))], world.clock.now(), 'run')
+    const attempt = new Attempt(owner, kind, [world.server.fetch(String(number))], world.clock.now(), 'run')
+    attempt.leases[0].reporter.log = (line) => this.#lines.push(line)
   }
 
   query(ms) {
@@ -137,6 +139,10 @@ class Run {
       if (this.state !== 'running') return
       this.#seen.push({ site, outcome })
       this.#check((checker) => checker.saw(this.#seen))
+      const line = `${site}: ${outcome}`
+      this.job.log(line)
+      const isSkipped = this.#lines.at(-1) !== line
+      this.#check((checker) => checker.logged(site, line, { isResumed: this.leased.resumed, isSkipped }))
     }
     const seeError = (error) => {
       if (isRefusal(error)) {

@@ -12,7 +12,7 @@ const start = useServer()
 const VECTORS = new URL('../../../../crates/recurrence/tests/vectors.json', import.meta.url)
 const RULE = 'DTSTART:20990101T090000\nRRULE:FREQ=DAILY;COUNT=2'
 
-test("previewSchedule agrees with the server's test vectors", (t) => {
+test("previewSchedule agrees with pg-boss's occurrences in the server's test vectors", (t) => {
   // A stopped clock keeps the preview's time budget out of the test.
   t.mock.method(Date, 'now', () => 0)
   const boss = new PgBoss({})

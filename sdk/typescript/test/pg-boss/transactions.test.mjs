@@ -373,3 +373,14 @@ test('the profile of another database starts an attached server on PostgreSQL', 
   const boss = await startBoss(t, { connectionString: await postgres.createDatabase(), backend: 'cockroachdb' })
   assert.ok(await boss.send('q'))
 })
+
+test("a queue's first complete() succeeds under repeatable read", async (t) => {
+  const boss = await start(t)
+  const id = await boss.send('q')
+  await boss.fetch('q')
+  const { affected } = await transaction('commit', async (db) => {
+    await db.executeSql('set transaction isolation level repeatable read; select 1')
+    return boss.complete('q', id, { n: 1 }, { db })
+  })
+  assert.deepEqual([affected, (await jobIn(boss, 'q', id, 'completed')).output], [1, { n: 1 }])
+})

@@ -5,6 +5,7 @@ import { MillpondError } from '../../base/errors.js'
 import { throwIfEncoded } from '../../codec/envelope.js'
 import { isTooLarge, isTransient } from '../../http/connection.js'
 import { tryTimeoutMs } from '../../http/retry.js'
+import { sendWithFallback } from '../../send/newer-fields.js'
 import { throughMiddleware } from '../../send/outgoing.js'
 import { withCarrier } from '../../tracing/carrier.js'
 import { duration, toWire } from '../../wire/convert.js'
@@ -128,8 +129,11 @@ export class CallRequests implements ChildStore {
       // The attempt does not wait for the upload of a race's loser.
       this.#journal.throwIfEnded()
       const deadline = now() + tryTimeoutMs(json.length) + jobs.length * CHILD_MS
-      const options = { json, deadline, retry: false, untraced: true }
-      const posting = this.#session.connection.request<JobStepResult>('POST', `${this.#path}:call`, options)
+      const { connection } = this.#session
+      const posting = sendWithFallback<JobStepResult>(connection, (adapt, lacking) => {
+        const sent = lacking.length > 0 ? JSON.stringify({ ...body, jobs: jobs.map(adapt) }) : json
+        return connection.request('POST', `${this.#path}:call`, { json: sent, deadline, retry: false, untraced: true })
+      })
       return posting.catch((error: unknown) => rethrowForPage(error, offset))
     }
     try {

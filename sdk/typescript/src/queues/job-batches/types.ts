@@ -16,7 +16,10 @@ import type { Session } from '../../worker/session.js'
 /** @internal What a task needs from its client in order to send. */
 export interface TaskSender {
   readonly session: Session
-  readonly tasks: ReadonlyMap<string, { hasHandler: boolean; run(input: never, job: object): Promise<unknown> }>
+  readonly tasks: ReadonlyMap<
+    string,
+    { hasHandler: boolean; settings: { schema: unknown }; run(input: never, job: object): Promise<unknown> }
+  >
   readonly queues: {
     sendTo<Result>(names: string[], send: () => Promise<Result>): Promise<Result>
     excessCost(task: string): number | undefined

@@ -5,6 +5,7 @@ import { newJobId } from '../../base/ids.js'
 import { encodeBody } from '../../codec/bodies.js'
 import { isTooLarge } from '../../http/connection.js'
 import { isRecording, record } from '../../http/recording.js'
+import { sendWithFallback, type Adapt } from '../../send/newer-fields.js'
 import { throughMiddleware } from '../../send/outgoing.js'
 import { withCarrier } from '../../tracing/carrier.js'
 import { abortTransaction, batchInTransaction, type Db } from '../../transactions/index.js'
@@ -26,6 +27,11 @@ type Input = JobInput & { queue: string }
 interface Member {
   input: Input
   numbering: Numbering | undefined
+}
+
+interface Body {
+  final_job?: Input
+  jobs: Input[]
 }
 
 interface Added {
@@ -144,7 +150,9 @@ export class Upload {
     if (!canSplit || Buffer.byteLength(json) <= BYTES_PER_REQUEST / (db === undefined ? 1 : 2)) {
       try {
         this.batchId = await withTaskQueues(page, () =>
-          db === undefined ? this.#request(id, json) : batchInTransaction(connection, db, id, body, this.#sentCount)
+          db === undefined
+            ? this.#request(id, body, json)
+            : batchInTransaction(connection, db, id, body, this.#sentCount)
         )
         this.#target = this.batchId
         this.#sentCount += jobs.length
@@ -175,11 +183,20 @@ export class Upload {
   }
 
   /** Returns the ID of the batch, which it creates unless `id` is given. */
-  async #request(id: string | undefined, json: string): Promise<string> {
+  async #request(id: string | undefined, body: Body, json: string): Promise<string> {
     const path = id === undefined ? '/jobBatches' : `${jobBatchPath(id)}:add`
     try {
+      const { connection } = this.#session
+      const adapted = (adapt: Adapt) =>
+        JSON.stringify({ ...body, final_job: body.final_job && adapt(body.final_job), jobs: body.jobs.map(adapt) })
       const post = () =>
-        this.#session.connection.request<Added>('POST', path, { json, idempotent: true, encoded: true })
+        sendWithFallback<Added>(connection, (adapt, lacking) =>
+          connection.request('POST', path, {
+            json: lacking.length > 0 ? adapted(adapt) : json,
+            idempotent: true,
+            encoded: true
+          })
+        )
       const { batch, results } = await (this.#settings.member?.persist(post) ?? post())
       this.#noteSkipped(results)
       return batch.id

@@ -63,6 +63,8 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
     output?: unknown
     /** Why the original completed without an output. */
     outputError?: string
+    /** Set in an `onFailure` queue if the original has stored its schema's output. */
+    hasInput?: boolean
   }
   /** The job whose call created this one. */
   caller?: JobCaller
@@ -74,7 +76,7 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   attempts?: FailedAttempt[]
   /** Set once the job has stored steps. */
   stepCount?: number
-  /** Set once the job has stored its schema's output, which is before its first step. */
+  /** Set once the job has stored its schema's output, which is before its first step or, with `onFailure`, its handler. */
   hasInput?: boolean
   /** What the idempotency keys of its steps derive from, if that is not its ID. */
   stepScope?: string
@@ -149,6 +151,8 @@ export interface StoredError {
 
 export interface ActiveJob<Data = unknown> extends Job<Data> {
   leaseGeneration: string
+  /** Set if this run continues an attempt, after a suspension or a stop between steps. */
+  resumed?: boolean
 }
 
 export interface JobAddress {

@@ -116,6 +116,8 @@ export interface RedriveOptions {
   ids?: string[]
   /** Up to 100,000. Default: 1,000. */
   limit?: number
+  /** Whether a task's job loses the options that its sender gave, in favour of its queue's. Default: false. */
+  resetOptions?: boolean
   /** Count the jobs without moving them. */
   validateOnly?: boolean
 }

@@ -75,6 +75,8 @@ export class Call implements Source {
   readonly reactions: Reaction[] = []
   onLost: (() => void) | undefined
   isRacing = false
+  /** Whether it is a step with `circuitBreaker: false`. */
+  skipsBreaker = false
   stored: StoredStep | undefined
   failure: Failure | undefined
   /** The failed call to which this one is a reaction, directly or through others. */

@@ -48,9 +48,10 @@ export function checked<T>(name: unknown, check: () => T, kind?: string): T {
 }
 
 export function checkStepOptions(options: StepOptions): void {
-  refuseUnknown(options, ['retries', 'retryDelayMs', 'discardFailedChunks'])
-  const { retries, retryDelayMs, discardFailedChunks = false } = options
+  refuseUnknown(options, ['retries', 'retryDelayMs', 'discardFailedChunks', 'circuitBreaker'])
+  const { retries, retryDelayMs, discardFailedChunks = false, circuitBreaker = true } = options
   checkBoolean('discardFailedChunks', discardFailedChunks)
+  checkBoolean('circuitBreaker', circuitBreaker)
   if (retries !== undefined) checkInteger('retries', retries, 0, RETRIES_MAX)
   if (retryDelayMs === undefined) return
   if (retries === undefined) throw invalidField('retryDelayMs', retryDelayMs, 'none without retries')

@@ -74,7 +74,8 @@ async function readOutcome(store: ChildStore, step: StoredStep, { jobs, returns 
   for await (const page of pages) {
     for (const child of page) {
       if (child.state === 'completed') {
-        results.push(returns === 'settled' ? { status: 'fulfilled', value: child.output } : child.output)
+        const value = child.null_output ? null : child.output
+        results.push(returns === 'settled' ? { status: 'fulfilled', value } : value)
       } else {
         const error = new CallError(name, { ...child, state: child.state }, call?.failed)
         if (returns !== 'settled') return { error }

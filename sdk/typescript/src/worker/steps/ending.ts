@@ -104,6 +104,7 @@ export async function endThrown(
     name: passed[0]?.name,
     numbers: numbersOf(new Set([...repeated, ...final])),
     wait: repeated.find(({ kind }) => kind === 'wait')?.stored?.number,
+    skipsBreaker: passed.length > 0 && passed.every(({ skipsBreaker }) => skipsBreaker),
     caught: passed.length === 0 ? caughtFailures(runner) : undefined,
     isFinal: isOnlyCalls || (final.length > 0 && repeated.length === 0),
     isFree: !isTerminal && !isSnooze && repeated.length > 0 && (await areStale(runner, repeated, reason))

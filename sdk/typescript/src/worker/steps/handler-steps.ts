@@ -15,8 +15,8 @@ import { endReturned, endThrown, limitSnoozes, passedOn } from './ending.js'
 import { Race } from './race.js'
 import { enclosingStep, isInStep, RunSteps } from './run-step.js'
 import { StepRunner } from './runner.js'
-import { changesOf, restore, snapshot } from './snapshot.js'
-import type { Journal, StepKey, StepSettings, StoredJournal, StoredStep } from './types.js'
+import { changesOf, restore, snapshot, UNCHANGED } from './snapshot.js'
+import type { Journal, StepKey, StepSettings, StoredJournal, StoredStep, Write } from './types.js'
 import { WaitSteps } from './waits.js'
 
 const EMPTY: StoredJournal = { steps: [] }
@@ -79,6 +79,11 @@ export class HandlerSteps {
     this.#stored = stored
   }
 
+  /** Whether an earlier run has passed the code that the handler is in. */
+  get isRetracing(): boolean {
+    return this.#parts?.runner.isRetracing ?? this.#stored.steps.some(({ kind }) => kind !== 'signal')
+  }
+
   /** Returns the job's result. A suspension has none, and need not wait for the handler. */
   run(handler: () => unknown): Promise<unknown> {
     hasRunHandler = true
@@ -91,8 +96,11 @@ export class HandlerSteps {
     })
   }
 
-  /** Returns the input with which the job's first step ran, or else the result of `parse`. */
-  input(data: unknown, parse: () => unknown): unknown {
+  /**
+   * Returns the job's stored input, or else the result of `parse`. With `sharesSchema`, a failure task gets the stored
+   * input of the job that failed, which can have generated defaults.
+   */
+  input(data: unknown, parse: () => unknown, sharesSchema: boolean): unknown {
     const stored = this.#stored.input?.parsed
     if (stored !== undefined) return restore(stored, data)
     const given = snapshot(data)
@@ -100,8 +108,18 @@ export class HandlerSteps {
       this.#input = { given, parsed: snapshot(input) }
       return input
     }
-    const input = parse()
+    const inherited = sharesSchema ? this.#stored.sourceInput?.parsed : undefined
+    const input = inherited === undefined ? parse() : restore(inherited, data)
     return isPromise(input) ? input.then(keep) : keep(input)
+  }
+
+  /** Stores a parsed input that differs from the job's data, ahead of any step. Returns no promise if there is none. */
+  saveInput(): Promise<void> | undefined {
+    const write = this.#inputWrite()
+    if (!write || write.replay?.parsed === UNCHANGED) return undefined
+    this.#input = undefined
+    const journal = this.#openJournal()
+    return journal.store(write).then(() => journal.throwIfEnded())
   }
 
   /** Returns the origin of a chunk that the caller emits, or nothing if the stream keeps it from an earlier run. */
@@ -130,12 +148,16 @@ export class HandlerSteps {
     runner.journal.warn(`${problem}, so a later run can repeat or lose the chunk; emit inside a step`)
   }
 
+  #inputWrite(): Write | undefined {
+    const parsed = this.#input && changesOf(this.#input.parsed, this.#input.given)
+    return parsed === undefined ? undefined : { kind: 'input', name: 'input', replay: { parsed } }
+  }
+
   #open(): Parts {
     if (this.#parts) return this.#parts
     const leave = () => this.#end({ status: 'fulfilled', value: undefined })
     const runner = new StepRunner(this.#openJournal(), this.#stored, this.settings ?? {}, leave)
-    const parsed = this.#input && changesOf(this.#input.parsed, this.#input.given)
-    if (parsed !== undefined) runner.unsaved.input = { kind: 'input', name: 'input', replay: { parsed } }
+    runner.unsaved.input = this.#inputWrite()
     this.#parts = { runner, runs: new RunSteps(runner), waits: new WaitSteps(runner) }
     return this.#parts
   }

@@ -21,6 +21,7 @@ export class History {
   /** The outcomes that the handler should ask for, the earliest last. */
   readonly #expected: StoredStep[]
   readonly #lastUnorderedStart: number
+  readonly #callCount: number
 
   constructor(steps: StoredStep[]) {
     for (const step of steps) {
@@ -30,11 +31,17 @@ export class History {
     // A reaction to a failure that was retried can belong to a path that is not taken again.
     this.#expected = steps.filter((step) => step.order && !step.superseded && !this.#retriedCause(step))
     this.#expected.sort((a, b) => currentOrder(b) - currentOrder(a))
+    this.#callCount = steps.filter(({ kind }) => kind !== 'signal').length
     this.lastOrder = Math.max(0, ...steps.map(({ order }) => order ?? 0))
     const unordered = steps.filter((step) => step.order === undefined && step.kind !== 'signal' && !step.error)
     this.#lastUnorderedStart = Math.max(
       ...unordered.map(({ startTime, endTime, kind }) => Number(kind === 'run' ? endTime : startTime))
     )
+  }
+
+  /** Whether an earlier run has made a call that this one has yet to make. */
+  get hasUncalled(): boolean {
+    return this.#calls.size < this.#callCount
   }
 
   /** Returns the order of the first outcome after `last` that the handler has yet to ask for. */

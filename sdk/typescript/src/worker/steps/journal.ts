@@ -13,6 +13,7 @@ import type { StepSource } from '../chunks.js'
 import { holdOf, SnoozeError } from '../delays.js'
 import type { Lease } from '../lease.js'
 import { rejection } from '../native-kind.js'
+import { noteOutageRefusal } from '../outage.js'
 import type { Session } from '../session.js'
 import type { Settlement, StepFailure } from '../settlement.js'
 import { refusal } from './checks.js'
@@ -71,7 +72,7 @@ export class LeaseJournal implements Journal {
     const stored = await this.persist(() => this.#session.steps.read(this.#lease.queue, this.job.id, options))
     this.throwIfEnded()
     // A signal matters only once a wait has taken it.
-    checkDecoded([stored.input, stored.steps.filter(({ kind }) => kind !== 'signal')])
+    checkDecoded([stored.input, stored.sourceInput, stored.steps.filter(({ kind }) => kind !== 'signal')])
     return stored
   }
 
@@ -82,9 +83,11 @@ export class LeaseJournal implements Journal {
     const { server } = this.#session.connection
     const isCurrent = server.supports('step_order')
     if (!isCurrent && (write.error || write.number !== undefined || write.kind === 'input')) return undefined
+    const outage = server.supports('outage') ? write.outage : undefined
     try {
-      return await this.#send(isCurrent ? write : { ...write, order: undefined, replay: undefined })
+      return await this.#send(isCurrent ? { ...write, outage } : { ...write, order: undefined, replay: undefined })
     } catch (error) {
+      if (outage !== undefined && noteOutageRefusal(this.#attempt.owner, error)) return this.store(write)
       if (!(error instanceof MillpondError && REFUSALS.includes(error.status ?? 0))) throw error
       if (!isCurrent || (error.code !== 'unknown_field' && error.field?.endsWith('.kind') !== true))
         throw refusal(write.name, error)
@@ -116,7 +119,10 @@ export class LeaseJournal implements Journal {
   }
 
   blame(reason: unknown, stepFailure: StepFailure): void {
-    this.#attempt.decide({ ...rejection(reason), stepFailure }, reason)
+    this.#attempt.decide(
+      { ...rejection(reason), stepFailure, outage: stepFailure.skipsBreaker ? false : undefined },
+      reason
+    )
   }
 
   keepHold(error: unknown): void {

@@ -3,6 +3,7 @@
 import { now } from '../../base/clock.js'
 import { invalidField, MillpondError } from '../../base/errors.js'
 import type { StepSource } from '../chunks.js'
+import type { StepName } from '../surrogates.js'
 import { resultJson } from './checks.js'
 import type { ChildOutcome, Children, ChildStore, Journal, StepKey, StoredStep, Write } from './types.js'
 
@@ -10,6 +11,12 @@ const CALL_MS = 60_000
 
 /** Runs the children of a call in place. */
 export type RunChildren = (name: string, children: Children) => Promise<ChildOutcome[] | 'timed_out'>
+
+/** What the end of a step means for the chunks that it has emitted. */
+export interface StepStream {
+  endStep(step: StepName): void
+  discard(step: StepSource): void
+}
 
 export class LocalJournal implements Journal {
   readonly scope: string
@@ -23,7 +30,7 @@ export class LocalJournal implements Journal {
       this.#outcomes.get(number)?.filter(({ state }) => !filter || state !== 'completed') ?? []
     ]
   }
-  readonly discardChunks: (step: StepSource) => void
+  readonly #stream: StepStream
   readonly #runChildren: RunChildren
   readonly #outcomes = new Map<number, ChildOutcome[]>()
   readonly #signals: Map<string, unknown>
@@ -37,18 +44,19 @@ export class LocalJournal implements Journal {
     queue: string,
     signals: Record<string, unknown>,
     runChildren: RunChildren,
-    discardChunks: (step: StepSource) => void
+    stream: StepStream
   ) {
     if (typeof signals !== 'object' || signals === null)
       throw invalidField('signals', signals, 'an object of data by name')
     this.scope = scope
     this.#runChildren = runChildren
-    this.discardChunks = discardChunks
+    this.#stream = stream
     this.job = { queue, retryCount: 0 }
     this.#signals = new Map(Object.entries(signals))
   }
 
   store(write: Write): Promise<StoredStep> {
+    this.#stream.endStep(write)
     const step = this.#steps[write.number ?? -1] ?? this.#create(write)
     if (step.state === 'pending' && Number(step.deadline) <= now() + this.#offsetMs) timeOut(step)
     if (write.cancel && step.signalTime) this.#signals.set(step.name, step.result)
@@ -69,6 +77,10 @@ export class LocalJournal implements Journal {
     }
     this.#offsetMs = first.deadline.getTime() - now()
     timeOut(first)
+  }
+
+  discardChunks(step: StepSource): void {
+    this.#stream.discard(step)
   }
 
   trace<T>(_: StepKey, run: () => Promise<T>): Promise<T> {

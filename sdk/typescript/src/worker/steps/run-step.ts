@@ -93,6 +93,7 @@ export class RunSteps {
   async work(call: Call, run: Step['run'], options: StepOptions): Promise<void> {
     const runner = this.#runner
     if (options.retries !== undefined) runner.expectPending()
+    call.skipsBreaker = options.circuitBreaker === false
     call.onLost = () => runner.sequence.schedule()
     const predecessor = this.#predecessors.get(call.name)
     this.#predecessors.delete(call.name)
@@ -227,7 +228,8 @@ export class RunSteps {
       retryCount: journal.job.retryCount,
       readKey: step.hasReadKey || undefined
     }
-    const write = call.write({ durationMs, error: shownError(error), tries, replay })
+    const outage = call.skipsBreaker ? false : settings.isOutage?.(error)
+    const write = call.write({ durationMs, error: shownError(error), outage, tries, replay })
     if (options.retries === undefined) {
       this.#deliver(step, { error }, { ...write, order: await sequence.arrive(call) })
     } else if (error instanceof SnoozeError) {

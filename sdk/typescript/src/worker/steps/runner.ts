@@ -107,6 +107,12 @@ export class StepRunner {
     )
   }
 
+  /** Whether an earlier run has passed the code that the handler is in. It is false in case of doubt. */
+  get isRetracing(): boolean {
+    if (this.hasRunStep || this.sequence.receivedOrder > this.history.lastOrder) return false
+    return this.isReplaying || this.history.hasUncalled
+  }
+
   /** Whether the next step is left to another worker. A handler that this would unwind, through `catch`, goes on. */
   get mustStop(): boolean {
     return (this.journal.stopProgress ?? -1) >= (this.#style === 'pending' ? 0 : 1)

@@ -8,7 +8,7 @@ import { isObject } from '../../base/errors.js'
 const DEPTH_MAX = 48
 const BYTES_MAX = 1024 * 1024
 /** Stands for the value at the same place in the original. */
-const UNCHANGED = '$='
+export const UNCHANGED = '$='
 
 /** Does not compare with `Object.prototype`, because a test runner's sandbox has its own. */
 export function isPlain(value: object): boolean {

@@ -53,6 +53,8 @@ export interface StoredStep extends JobStep {
 export interface StoredJournal {
   steps: StoredStep[]
   input?: Replay
+  /** The `input` of the job for whose failure this one was sent. */
+  sourceInput?: Replay
   lingerMs?: number
 }
 
@@ -65,6 +67,8 @@ export interface Write extends Partial<
   durationMs?: number
   resultJson?: string
   error?: object
+  /** With `error`: whether it counts for the circuit breaker. Default: the server decides. */
+  outage?: boolean | undefined
   /** With `final`: only its retries have run out, so an open circuit breaker can store it as a retry instead. */
   exhausted?: boolean
   retry?: boolean
@@ -87,6 +91,8 @@ export interface ChildOutcome extends JobAddress {
   index: number
   state: 'completed' | keyof typeof ENDINGS
   output?: unknown
+  /** Set in place of `output` if its handler has returned `null`. */
+  null_output?: boolean
   existing?: boolean
 }
 
@@ -147,4 +153,5 @@ export interface StepSettings {
   signals?: Readonly<Record<string, StandardSchema>> | undefined
   errors?: readonly ErrorClass[] | undefined
   mayRetry?: ((error: unknown) => boolean) | undefined
+  isOutage?: ((error: unknown) => boolean) | undefined
 }
