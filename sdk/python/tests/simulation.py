@@ -127,6 +127,7 @@ class Simulation:
     def settle(self, settlement):
         self.journal.supersede(settlement.fields.get("failed_steps", []))
         self.job["retry_count"] += settlement.verb in ("fail", "terminal")
+        self.job["resumed"] = "wait_for" in settlement.fields
 
     def run(self):
         """Runs the task once, and returns `suspend` or the verb of its settlement."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import json
 import socket
 from pathlib import Path
 
@@ -11,9 +12,9 @@ import urllib3
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from simulation import HOUR, Simulation
-from support import WAIT, request
+from support import WAIT, request, unknown_field
 
-from millpond import current_job
+from millpond import Millpond, MillpondError, current_job
 from millpond._operation import run
 
 
@@ -178,3 +179,98 @@ def test_a_worker_reports_a_refunded_last_attempt_as_a_retry(app, proxy, worker)
     assert [line for line in process.output().splitlines() if "event:" in line] == ["event: failed", "event: retried"]
     assert f"{last.id} in ask runs again without using a retry" in process.output()
     assert (first.get().state, last.get().state) == ("failed", "retry")
+
+
+@pytest.mark.parametrize("is_in_step", [False, True])
+def test_no_job_fails_in_a_declared_outage_that_half_of_the_jobs_miss(local, millpond_server, drain, is_in_step):
+    def call(number):
+        if is_down and number % 2:
+            raise ConnectionError("abcdefgh"[number])
+
+    @local.queue_task(circuit_breaker={"failures": 3}, outage_on=ConnectionError, retry_limit=1, retry_delay=HOUR)
+    def notify(number):
+        current_job().using(retries=1).step("call", call, number) if is_in_step else call(number)
+
+    handles = local.enqueue_all(map(notify.prepare, range(8)))
+    is_down = True
+    for _ in range(3):
+        drain()
+        millpond_server.run_deferred()
+    is_down = False
+    drain()
+    assert {(job.state, job.retry_count) for job in (each.get() for each in handles)} == {("completed", 0)}
+
+
+def test_bad_rows_do_not_open_it_if_the_task_says_what_an_outage_is(local, drain):
+    @local.queue_task(circuit_breaker={"failures": 2}, outage_on=ConnectionError, retry_delay=0, retry_backoff=False)
+    def sync():
+        raise LookupError("no such user")
+
+    local.enqueue_all([sync.prepare()] * 3)
+    drain()
+    queue = local.job_queue("sync").get()
+    assert (queue.failed_count, queue.breakers) == (3, ())
+
+
+@pytest.mark.parametrize("options", [{}, {"outage_on": ConnectionError}])
+@pytest.mark.parametrize("has_fallback", [False, True])
+def test_a_step_can_opt_out(local, drain, options, has_fallback):
+    def primary():
+        raise ConnectionError("refused")
+
+    @local.queue_task(circuit_breaker={"failures": 2}, retry_limit=1, retry_delay=0, retry_backoff=False, **options)
+    def ask():
+        try:
+            current_job().using(retries=1 if has_fallback else None, circuit_breaker=False).step("primary", primary)
+        except ConnectionError as error:
+            if not has_fallback:
+                raise RuntimeError("no answer") from error
+
+    local.enqueue_all([ask.prepare()] * 3)
+    drain()
+    queue = local.job_queue("ask").get()
+    assert (queue.completed_count if has_fallback else queue.failed_count, queue.breakers) == (3, ())
+
+
+def test_outage_on_needs_a_breaker_and_exception_classes():
+    app = Millpond()
+    for decorator in (app.task(outage_on=OSError), app.queue_task("a", outage_on=OSError)):
+        pytest.raises(MillpondError, decorator, lambda: None).match("outage_on.*circuit_breaker=")
+    pytest.raises(MillpondError, app.queue_task("a", circuit_breaker=True, outage_on="OSError"), lambda: None)
+    app.declare_queue("calls", circuit_breaker=True)
+    app.task(queue="calls", outage_on=OSError)(lambda: None)
+
+
+ENDINGS = """
+import asyncio, os
+from millpond import Millpond, TaskTimeout, current_job
+
+app = Millpond()
+
+@app.queue_task(circuit_breaker=True, outage_on=(TaskTimeout, KeyError), retry_limit=0)
+async def ask(ending):
+    if ending == "timeout":
+        await asyncio.Event().wait()
+    if ending == "crash":
+        os._exit(1)
+    if ending == "step":
+        await current_job().using(retries=1, retry_delay=3600).astep("call", {}.pop, ending)
+    raise {"outage": KeyError, "bad row": ValueError}[ending]
+"""
+
+
+def test_a_worker_says_of_every_failure_whether_it_is_an_outage_and_warns_of_an_older_server(app, proxy, worker):
+    Path("tasks.py").write_text(ENDINGS)
+    expected = {"outage": True, "bad row": False, "timeout": True, "crash": False}
+    queue = app.job_queue("ask")
+    ids = {queue.send(ending, expire_in=1 if ending == "timeout" else WAIT).id: ending for ending in expected}
+    failures = []
+    proxy.before = lambda path, body: path.endswith(":fail") and failures.extend(json.loads(body)["jobs"])
+    assert worker("--drain", "--concurrency", "1", MILLPOND_URL=proxy.url).wait(WAIT) == 0
+    assert {ids[each["id"]]: each["outage"] for each in failures} == expected
+
+    proxy.before = lambda _, body: b'"outage":' in body and unknown_field("jobs[0].outage")
+    failed, suspended = queue.send("outage"), queue.send("step")
+    process = worker("--drain", MILLPOND_URL=proxy.url)
+    assert process.wait(WAIT) == 0 and "outage_on or a step's circuit_breaker=False has no effect" in process.output()
+    assert (failed.get().output["name"], suspended.steps()[0].tries) == ("KeyError", 1)

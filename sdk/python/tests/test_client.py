@@ -298,7 +298,7 @@ def test_each_group_of_a_topic_gets_its_messages(app):
 
 def test_the_options_are_those_of_the_api():
     schemas = json.loads((ROOT / "docs/openapi.json").read_text())["components"]["schemas"]
-    assert {*JobOptions.__annotations__, "data"} == {
+    assert {*JobOptions.__annotations__, "data", "declared_options", "send_id"} == {
         *schemas["JobSendInput"]["properties"]["jobs"]["items"]["properties"]
     }
     assert {*JobQueueOptions.__annotations__} == {*schemas["JobQueueInput"]["properties"]}

@@ -333,3 +333,31 @@ def test_typescript_and_python_read_each_others_values_with_the_recipe(millpond_
     assert [event.data for event in handle.events() if event.type == "chunk"] == [value]
     [stored] = Millpond().job_queue("default").find_jobs(data={"task": "wrap"})
     assert (stored.data["$encoded"][:4], stored.output["$encoded"][:4]) == ("old.", "new.")
+
+
+def test_the_attributes_of_an_error_pass_the_codec_and_every_reader_decodes_them(drain, sent):
+    app = Millpond(codec=Scrambler())
+
+    @app.queue_task
+    def alert():
+        seen.append(current_job().failure.error)
+
+    @app.queue_task(retry_limit=0, on_failure=alert)
+    def parse(text):
+        error = ValueError("unreadable")
+        vars(error).update(doc=text, code="E1", other=f"unencodable {text}")
+        raise error
+
+    @app.queue_task
+    def caller():
+        seen.extend(
+            error.output for error in current_job().call_all("a", [parse.prepare(SECRET)], return_exceptions=True)
+        )
+
+    seen = []
+    handle = parse.enqueue(SECRET)
+    caller.enqueue()
+    drain()
+    seen += [failure(handle), handle.get().output, list(handle.events())[-1].error]
+    assert [(error["doc"], error["code"], "other" in error) for error in seen] == [(SECRET, "E1", False)] * 6
+    assert SECRET.encode() not in sent

@@ -116,8 +116,8 @@ def test_a_result_other_than_the_output_warns_once_per_task(local, drain, databa
 
 
 @pytest.mark.parametrize("has_snapshot", [False, True])
-def test_a_queues_first_complete_under_repeatable_read_works_or_has_a_remedy(local, drain, database, has_snapshot):
-    @local.task(retry_limit=1, retry_delay=0, retry_backoff=False)
+def test_a_queues_first_complete_under_repeatable_read_works(local, drain, database, has_snapshot):
+    @local.task(retry_limit=0)
     def charge():
         with psycopg.connect(database) as connection:
             connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
@@ -127,6 +127,18 @@ def test_a_queues_first_complete_under_repeatable_read_works_or_has_a_remedy(loc
 
     handle = charge.enqueue()
     drain()
-    assert handle.result(0) is None
-    remedies = ["allow_sql_settle" in attempt.error for attempt in handle.get().attempts]
-    assert (remedies, charges(database)) == ([True] * has_snapshot, has_snapshot)
+    assert (handle.result(0), charges(database)) == (None, has_snapshot)
+
+
+def test_a_cancelled_job_cannot_complete_from_an_earlier_snapshot(local, drain, database):
+    @local.task(retry_limit=0)
+    def charge():
+        with psycopg.connect(database) as connection:
+            connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
+            connection.execute("insert into charges values (1)")
+            handle.cancel()
+            current_job().complete(connection=connection)
+
+    handle = charge.enqueue()
+    drain()
+    assert (handle.get().state, charges(database)) == ("cancelled", 0)

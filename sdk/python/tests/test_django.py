@@ -245,7 +245,7 @@ def test_on_postgres_a_rollback_enqueues_nothing(run, on_postgres):
 
 def test_another_store_can_wait_for_the_commit(run):
     script = """
-    job = backend.prepare(echo, 1)
+    job = backend.app.job_queue("slow").prepare()
     with transaction.atomic():
         transaction.on_commit(lambda: backend.app.send_batch([job], final=job))
         backend.app.enqueue_all([])
@@ -256,6 +256,117 @@ def test_another_store_can_wait_for_the_commit(run):
     """
     output = run(ROLLBACK + script, data_dir="data", enqueue_on_commit=True)
     assert re.findall("(.*) was sent at once.*on_commit", output) == ["a flow", "a list of jobs"]
+
+
+FOLLOWING = """
+    from millpond import MillpondError
+    app = backend.app
+    mail = app.queue_task("mail", input=int, typed=False)
+    job = lambda number: backend.prepare(add, number, 0)
+
+    def numbers():
+        jobs = [job for queue in app.job_queues() for job in app.job_queue(queue.name).find_jobs()]
+        return sorted(job.data["args"][0] if job.queue == "default" else job.data for job in jobs)
+
+    def send_all():
+        flow = app.flow()
+        in_flow = flow.add("only", job(1))
+        flow.enqueue()
+        batch = app.create_batch(final=job(2))
+        batch.add([job(3)])
+        batch.seal()
+        return [in_flow, batch, *app.enqueue_all([job(4)]), mail.enqueue(5), app.send_batch([job(6)], final=job(7))]
+
+    def clear():
+        for queue in app.job_queues():
+            app.job_queue(queue.name).delete()
+
+    with transaction.atomic():
+        handles = send_all()
+        repr(handles), handles[0].id
+        transaction.set_rollback(True)
+    pytest.raises(MillpondError, handles[0].get).match("no job|not found|no queue|exist")
+    pytest.raises(MillpondError, lambda: handles[1].id).match("did not commit")
+    assert numbers() == []
+
+    def broken():
+        yield from map(job, range(1001))
+        raise LookupError
+
+    with transaction.atomic():
+        with transaction.atomic():
+            send_all()
+            transaction.set_rollback(True)
+        pytest.raises(LookupError, app.send_batch, broken(), final=job(0))
+        handles = send_all()
+        assert numbers() == []
+    assert numbers() == [1, 2, 3, 4, 5, 6, 7]
+    assert [(each.status().state, each.status().counts.total) for each in handles[1::3]] == [("running", 1)] * 2
+    assert handles[2] == app.job_queue("default").job(handles[2].id) and handles[2].get().data["args"] == [4, 0]
+    clear()
+
+    stored_batch = app.create_batch(final=job(0))
+    with transaction.atomic():
+        stored_batch.add([job(1)])
+        app.job_batch(stored_batch.id).seal()
+        app.enqueue_all([job(2)])
+        add.enqueue(3, 0)
+        assert numbers() == [0]
+    assert (stored(), stored_batch.status().state) == ([[number, 0] for number in range(4)], "running")
+    clear()
+
+    print("reading", flush=True)
+    for commits in (True, False):
+        with transaction.atomic():
+            in_flow, batch, listed, stub, unread = send_all()
+            assert (in_flow.get().state, batch.status().state, listed.created) == ("created", "running", True)
+            assert stub.cancel() and numbers() == [1, 2, 3, 4, 5]
+            transaction.set_rollback(not commits)
+        assert numbers() == [1, 2, 3, 4, 5, *[6, 7] * commits]
+        clear()
+"""
+
+
+@pytest.mark.parametrize("store", ["shared", "on commit"])
+def test_prepared_jobs_and_stubs_follow_the_transaction_unless_a_handle_is_read(run, request, store):
+    if store == "shared":
+        output = run(FOLLOWING, request.getfixturevalue("on_postgres"))
+    else:
+        output = run(FOLLOWING, data_dir="data", enqueue_on_commit=True)
+    before, _, after = output.partition("reading\n")
+    assert "at once" not in before
+    assert re.findall("(.*) was sent at once", after) == [
+        "a flow",
+        "a batch",
+        "a list of jobs",
+        "a job of the stub mail",
+    ]
+
+
+def test_prepared_jobs_commit_with_the_rows_or_roll_them_back(run, on_postgres):
+    script = """
+        query.call("create table orders (id int unique deferrable initially deferred)")
+        count = lambda: len(connection.cursor().execute("select * from orders").fetchall())
+        for rows, task in (("(1), (1)", add), ("(1)", add.using(retry_limit=-1))):
+            with pytest.raises(Exception, match="orders_id_key|retry_limit"), transaction.atomic():
+                query.call(f"insert into orders values {rows}")
+                backend.app.enqueue_all([backend.prepare(task, 1, 2)])
+            assert (count(), stored()) == (0, [])
+    """
+    run(script, on_postgres)
+
+
+def test_throttles_are_per_task_and_using_gives_options(run):
+    script = """
+        throttled = [each.using(queue_name="default", throttle=365 * 86400) for each in (echo, query, query)]
+        ids = [each.enqueue("a").id for each in throttled]
+        assert ids[0] != ids[1] == ids[2]
+        declared = lambda task: backend.prepare(task).fields["declared_options"]
+        assert declared(flaky) == ["priority", "retry_backoff", "retry_delay", "retry_limit"]
+        assert declared(flaky.using(priority=0).using(retry_limit=1)) == ["retry_backoff", "retry_delay"]
+        assert declared(flaky.using(queue_name="slow")) == []
+    """
+    run(script, data_dir="data")
 
 
 def test_a_transaction_on_a_copy_of_the_servers_database_is_refused(run, on_postgres, postgres, database, request):
@@ -489,13 +600,12 @@ def test_a_queryset_streams_into_a_batch_and_debounce_keys_are_per_task(run, on_
         assert [job.data["args"] for job in waiting] == [["c"], ["b"]]
         with transaction.atomic():
             backend.app.send_batch([backend.prepare(echo, 1)], final=backend.prepare(echo, 2), connection=connection)
-            print("without a connection", flush=True)
             welcome_all(User.objects)
             transaction.set_rollback(True)
-        assert len(list(backend.app.job_batches())) == 3
+        assert len(list(backend.app.job_batches())) == 2
     """
     output = run(script, on_postgres, tasks=guide.replace("django.tasks", API))
-    assert re.search("without a connection\na batch was sent at once.*connection=", output)
+    assert "at once" not in output
 
 
 def follow_the_guide(spawn):

@@ -1,7 +1,11 @@
-"""However often a job is suspended, retried or crashes, its stream reads as one uninterrupted run would have written it."""
+"""However often a job is suspended, retried or crashes, its stream reads as one uninterrupted run would have written it.
+
+So does the log of an attempt, however often that is suspended.
+"""
 
 import itertools
 import logging
+import sys
 from collections import Counter
 
 import pytest
@@ -9,7 +13,7 @@ from generated_handlers import SIGNALS, Block, Reader, Scenario, Step, Wait
 from hypothesis import HealthCheck, given, seed, settings, strategies
 from test_generated_steps import HANDLERS, HANDLERS_PER_TEST, SEED, Declined, World
 
-from millpond import current_job
+from millpond import JobSuspended, current_job
 from millpond._streams.memory import MemoryStream
 
 
@@ -27,6 +31,8 @@ class EmittingWorld(World):
         self.emitting_tries = Counter()
 
     def report(self, kind, value):
+        if kind == "log" and not value.startswith("warning: "):
+            self.logs.append(value)
         self.unsent.append((kind, value))
         if not self.has_crashed and (kind == "flush" or self.random.random() < 0.2):
             while self.unsent:
@@ -35,8 +41,11 @@ class EmittingWorld(World):
     def execute(self):
         self.unsent = []
         self.expected = []
+        if not self.job.get("resumed"):
+            self.logs = []
         self.stream.begin_run(self.journal.steps.values())
         settlement = super().execute()
+        self.job["resumed"] = False
         self.report("flush", None)
         self.has_steps_in_order &= self.passed_on.isdisjoint(site for site, _ in self.oracle.seen[:-1])
         return settlement
@@ -49,6 +58,9 @@ class EmittingWorld(World):
     def emit_outside(self, text):
         if self.is_sequential:
             current_job().emit(text)
+            # A `finally` block really runs at each suspension.
+            if not isinstance(sys.exception(), JobSuspended):
+                current_job().log(text)
             self.expected.append(text)
 
     async def step(self, node, site):
@@ -142,7 +154,7 @@ def test_a_stream_has_each_chunk_once(request, monkeypatch):
         shown = [chunk["data"] for chunk in world.stream.chunks]
         for of_step in (each for each in world.expected if isinstance(each, list)):
             assert [each for each in shown if each[:1] == of_step[:1]] == [of_step], scenario
-        assert outside_steps(shown) == outside_steps(world.expected), scenario
+        assert outside_steps(shown) == outside_steps(world.expected) == world.logs, scenario
         if world.is_sequential and world.has_steps_in_order:
             assert shown == world.expected, scenario
 

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import math
+import runpy
 from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
@@ -10,7 +11,7 @@ from pathlib import Path
 import psycopg
 import pytest
 from sample_codec import Scrambler
-from support import WAIT, SecuredServer
+from support import WAIT, SecuredServer, extend_tasks
 
 from millpond import LimitGroup, Millpond, MillpondError, SnoozeError, current_job
 from millpond._declarations import Declarations
@@ -300,3 +301,16 @@ def test_a_worker_stores_a_hold_before_it_fetches_again(app, proxy, worker):
     app.enqueue_all([app.job_queue("embed").prepare()] * 9)
     assert worker("--drain", "--concurrency", "1", MILLPOND_URL=proxy.url).wait(WAIT) == 0
     assert (app.limit("model").get().used, app.job_queue("embed").get().deferred_count) == (6, 3)
+
+
+def test_a_task_sees_its_cost_in_a_worker_and_in_tests(tasks, worker):
+    extend_tasks("""
+        @app.task(queue="model", limit=app.limit("model", max=1000, per=1), default_cost=4)
+        def cost():
+            return current_job().cost
+    """)
+    handles = [tasks.app.job_queue("model").send({"task": "tasks.cost"}, **options) for options in ({"cost": 40}, {})]
+    assert worker("--drain").wait(WAIT) == 0
+    assert [handle.result(0) for handle in handles] == [40, 4]
+    module = runpy.run_path("tasks.py", run_name="tasks")
+    assert TestJob(module["app"]).run(module["cost"].prepare()) == 4

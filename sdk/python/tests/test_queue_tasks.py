@@ -112,7 +112,8 @@ def test_a_worker_gets_the_options_of_tasks_and_not_of_stubs():
     assert plan["queues"] == plan["declarations"]["applied"] == ["tick"]
     assert plan["declarations"]["queues"]["tick"] == {"options": {"priority": 4, "policy": "short"}}
     assert (plan["concurrency"], plan["fetch_options"]) == ({"tick": 2}, {"tick": {"group_limit": {"default": 1}}})
-    assert [(each["key"], each["job"]) for each in plan["schedules"]] == [("tick", {"priority": 4, "data": None})]
+    job = {"priority": 4, "declared_options": ["priority"], "data": None}
+    assert [(each["key"], each["job"]) for each in plan["schedules"]] == [("tick", job)]
 
 
 def test_a_bad_declaration_is_refused_by_name():

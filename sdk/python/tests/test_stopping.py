@@ -2,11 +2,12 @@
 
 import dataclasses
 import json
+import os
 import threading
 from pathlib import Path
 
 import pytest
-from support import WAIT, eventually, finish, runs, started, unknown_field
+from support import WAIT, eventually, extend_tasks, finish, patch_worker, runs, started, timeouts_after, unknown_field
 
 from millpond import Millpond
 
@@ -148,3 +149,57 @@ def test_only_a_job_that_names_its_worker_is_aborted_and_an_older_server_gets_th
         for job in [fetched, dataclasses.replace(other, worker="host:1")]:
             assert getattr(queue, verb)(job) == [job.id]
     assert aborts == [None, True, None]
+
+
+BOOKING = """
+    @app.task
+    def release():
+        record("release")
+
+    def hold():
+        record("hold")
+        # An exception cannot interrupt this call, which ends when the test opens the other end.
+        os.open("seat", os.O_RDONLY)
+
+    @app.task(on_failure=release)
+    def book():
+        current_job().step("hold", hold)
+
+    @app.task(on_failure=release)
+    async def abook():
+        await current_job().astep("hold", asyncio.to_thread, hold)
+
+    @app.batch_handler("bookings", batch_size=2)
+    def book_all(jobs):
+        hold()
+"""
+
+
+@pytest.mark.parametrize(
+    ("task", "ending"),
+    [*((task, ending) for task in ("book", "abook") for ending in ("cancelled", "timed out")), ("batch", "timed out")],
+)
+def test_a_failure_task_waits_for_the_work_of_its_job(tasks, worker, proxy, watches, task, ending):
+    extend_tasks(BOOKING)
+    os.mkfifo("seat")
+    patch_worker(timeouts_after("hold"))
+    patch_worker(f"process._BYSTANDER_WAIT = {WAIT}; child.CLEAN_UP_WAIT = process._CANCEL_WAIT = 0.1")
+    options = {"retry_limit": 0, "expire_in": 1 if ending == "timed out" else WAIT}
+    options |= {"on_failure": "default", "on_failure_task": "tasks.release"}
+    queue = tasks.app.job_queue("bookings" if task == "batch" else "default")
+    # With a neighbour, the process outlasts the timeout.
+    tasks.wait.enqueue("neighbour")
+    handle = queue.send({"task": f"tasks.{task}", "args": []}, **options)
+    if task == "batch":
+        queue.send()
+    worker(STORE=proxy.url)
+    started("hold"), connected(tasks.app)
+    if ending == "cancelled":
+        handle.cancel()
+    default = tasks.app.job_queue("default")
+    [clean_up] = eventually(lambda: default.find_jobs(data={"task": "tasks.release"}))
+    eventually(lambda: stopping(watches[-1]) == {handle.id})
+    assert (default.fetch(), runs("release")) == ([], [])
+    Path("seat").write_text("")
+    eventually(lambda: not stopping(watches[-1]))
+    assert default.job(clean_up.id).result(WAIT) is None

@@ -98,3 +98,9 @@ class TestOnPostgres:
             connection.rollback()
             tasks.echo.using(connection=connection).enqueue(2)
         assert [job.output for job in millpond_server.drain()] == [2]
+
+
+def test_drain_leaves_the_jobs_that_a_worker_would_not_fetch(local, drain):
+    urgent = local.queue_task("urgent", min_priority=1)(lambda: None)
+    handles = [urgent.using(priority=priority).enqueue() for priority in (0, 1)]
+    assert [job.id for job in drain()] == [handles[1].id]

@@ -307,3 +307,15 @@ def test_the_options_of_call_command_are_checked_too():
     for name, value in [("max_time", 0), ("max_time", True), ("health_port", 1.5), ("health_port", 65536)]:
         with pytest.raises(ArgumentTypeError, match=f"{name}: '{value}'"):
             check_arguments(defaults | {name: value})
+
+
+@pytest.mark.parametrize(
+    ("per", "flags", "count"), [(1, ["--max-time", "1000"], 2), (2000, ["--max-time", "1000"], 1), (2000, [], 1)]
+)
+def test_a_drain_waits_for_a_rate_limit_only_within_its_time_limit(tasks, worker, per, flags, count):
+    queue = tasks.app.job_queue("default")
+    queue.ensure()
+    extend_tasks(f"app.declare_queue('default', rate_limit=dict(max=1, per={per}))")
+    tasks.app.enqueue_all([tasks.pid.prepare(), tasks.pid.prepare(), tasks.pid.using(delay=500).prepare()])
+    assert worker("--drain", *flags).wait(WAIT) == 0
+    assert queue.get().completed_count == count

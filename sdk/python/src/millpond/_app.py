@@ -390,9 +390,10 @@ class Millpond:
     ) -> list[JobHandle[R]]:
         """Sends any number of jobs in order. Each request is atomic, and an error has the `sent_count` before it."""
         jobs = list(jobs)
-        if jobs:
+        sender = Sender(self._client, connection, request_timeout).following(jobs, "a list of jobs")
+        if jobs and not sender.transaction:
             self._client.note_send("a list of jobs", connection)
-        return run(Sender(self._client, connection, request_timeout).send(jobs))
+        return run(sender.send(jobs))
 
     async def aenqueue_all(
         self, jobs: Iterable[PreparedJob[R]], *, connection: object = None, request_timeout: Duration | None = None

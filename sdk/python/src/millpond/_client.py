@@ -17,6 +17,7 @@ from ._middleware import Layer
 from ._operation import Operation
 from ._queue_setup import QUEUE_DEFAULTS, change_queue, create_queue
 from ._records import Wire
+from ._sending.deferred import Transaction
 from ._sending.shared_keys import SharedKeys
 from ._steps.store import InlineSteps
 from ._streams.memory import MemoryStream
@@ -98,10 +99,14 @@ class Client:
     """What each queue task or stub declares."""
     task_options: dict[str, dict[str, Wire]] = field(default_factory=dict)
     """What the other tasks declare, by queue and name."""
+    sent_tasks: dict[str, str] = field(default_factory=dict)
+    """By queue, the name of a task that has prepared a job for it."""
     task_finder: Callable[[], dict[str, dict[str, Wire]]] = dict
     """Returns the same for the tasks that a handler runs, such as Django's."""
     on_immediate_send: Callable[[str], None] | None = None
     """Called with a name for the jobs that are sent without a connection, so that Django can warn inside `atomic()`."""
+    find_transaction: "Callable[[], Transaction | None] | None" = None
+    """Returns Django's open `atomic()` block, if its tasks wait for that."""
     shared_keys: SharedKeys = field(default_factory=SharedKeys)
     own_coder: Coder = PLAIN
     limits: dict[str, Wire] = field(default_factory=dict)
@@ -130,6 +135,15 @@ class Client:
         if self.on_immediate_send and connection is None and not self.inline and not Client.test_server:
             self.on_immediate_send(subject)
 
+    def note_task(self, queue: str, name: str) -> None:
+        self.sent_tasks.setdefault(queue, name)
+
+    def open_transaction(self) -> Transaction | None:
+        """Returns the transaction that the jobs of Django's tasks and of stubs follow without a `connection`."""
+        if not self.find_transaction or self.is_inline or self.connection.is_recorder:
+            return None
+        return self.find_transaction()
+
     def run_inline(self, jobs: Iterable[tuple[str, str]]) -> Operation[None]:
         """In inline mode, runs the jobs with these queues and IDs. A test server leaves them for its `drain`."""
         if self.inline and not Client.test_server:
@@ -156,18 +170,21 @@ class Client:
         """Creates those job queues that are missing, with their declared options."""
         wanted = list(names)
         queues = {name: self.declaration(name) for name in (*wanted, *self.queue_options, *self.queue_task_options)}
+        known = self.task_options | self.task_finder()
         for name, declaration in queues.items():
-            if costs := self._default_costs(name):
-                declaration.setdefault("tasks", costs)
+            if not declaration.get("tasks") and (tasks := self._first_tasks(name, known.get(name, {}))):
+                declaration["tasks"] = tasks
         return self._declarations(queues).ensure(wanted, deadline)
 
-    def _default_costs(self, queue: str) -> dict[str, Wire]:
-        """Sends leave these out, so the server needs them to check the jobs that arrive before a worker."""
-        if not self.queue_options.get(queue, {}).get("limit"):
-            return {}
-        tasks = (self.task_options | self.task_finder()).get(queue, {})
-        costs = [(name, {"cost": options["cost"]}) for name, options in tasks.items() if "cost" in options]
-        return dict(costs[:TASKS_PER_QUEUE])
+    def _first_tasks(self, queue: str, tasks: dict[str, Wire]) -> dict[str, Wire]:
+        """Returns what the server must know about the jobs that arrive before a worker.
+
+        That is the default costs, which sends leave out, and that the queue has tasks, which each get their own throttle.
+        """
+        has_limit = self.queue_options.get(queue, {}).get("limit")
+        costs = [(name, {"cost": own["cost"]}) for name, own in tasks.items() if has_limit and "cost" in own]
+        any_task = next(iter(tasks), self.sent_tasks.get(queue))
+        return dict(costs[:TASKS_PER_QUEUE]) or ({any_task: {}} if any_task else {})
 
     def cost_max(self, queue: str) -> float:
         """Returns the `max` of the queue's limit if it is declared here, or else infinity."""

@@ -6,7 +6,7 @@ therefore converted where it leaves or reaches the application's code, exactly o
 
 import inspect
 import json
-from contextlib import AbstractContextManager, ExitStack, nullcontext
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from typing import Any, Protocol
 
 from ._errors import CodecError, MillpondError
@@ -69,6 +69,16 @@ class Coder:
             return fields
         return fields | {name: self.encode(name, fields[name]) for name in names if name in fields}
 
+    def encode_error(self, stored: Wire, attributes: Wire) -> Wire:
+        """Adds an exception's attributes, which can hold the job's input. The server reads the rest of an error."""
+        if not self.has_codec:
+            return stored | attributes
+        encoded = {}
+        for name, value in attributes.items():
+            with suppress(CodecError):
+                encoded[name] = self.encode(name, value)
+        return encoded | stored
+
     def encode_job(self, job: Wire) -> Wire:
         """Keeps the name of a task readable, because the server applies the task's declared options by it."""
         encoded = self.encode_fields(job, "data")
@@ -95,7 +105,15 @@ class Coder:
         for name in names:
             if _is_envelope(fields.get(name)):
                 fields = fields | {name: self.decode(name, fields[name])}
+            elif name == "output" and name in fields:
+                fields = fields | {name: self.decode_error(fields[name])}
         return fields
+
+    def decode_error(self, output: object) -> object:
+        """Keeps the stored form of an attribute that it cannot decode, because the error matters more."""
+        if not self.has_codec or not isinstance(output, dict) or "message" not in output:
+            return output
+        return {name: self.lenient.decode(name, value) for name, value in output.items()}
 
     def decode_job(self, job: Wire) -> Wire:
         job = self.decode_fields(job, "data", "output")

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import math
+import os
 import sys
 import threading
 from collections import UserDict
@@ -16,7 +17,7 @@ from ._calls.methods import CallMethods
 from ._client import Client, EventName
 from ._clock import now
 from ._endings import read_failure
-from ._errors import CodecError, MillpondError, TerminalError, invalid_field, output_unavailable
+from ._errors import CodecError, MillpondError, TerminalError, output_unavailable
 from ._http.attempt import AttemptRequests
 from ._operation import Operation, arun, run
 from ._options import parse_duration
@@ -25,6 +26,7 @@ from ._running import running
 from ._step_call import running_step
 from ._steps.arguments import ParsedArguments
 from ._steps.lanes import Lane
+from ._steps.logbook import Logbook
 from ._steps.methods import StepMethods
 from ._steps.runner import Steps
 from ._steps.store import InlineSteps, ServerSteps
@@ -32,7 +34,8 @@ from ._streams.emitter import Emitter
 from ._task import Task
 from ._tasks.completion import Completion, complete
 from ._tasks.rules import DEFAULT_RULES, TaskRules
-from ._wire.json import copy_json, encode, valid_text
+from ._warnings import warn_once
+from ._wire.json import copy_report, valid_text
 
 if TYPE_CHECKING:
     from ._tasks.execution import Settlement
@@ -59,6 +62,24 @@ def describe(job: Wire) -> str:
     task = task_name(job)
     name = f" ({task[:200]})" if task and task.isprintable() else ""
     return f"job {job['id']}{name} in {job['queue']}"
+
+
+def warn_of_lost_reports(job_id: str, reason: str) -> None:
+    warn_once(f"dropped chunks, log lines or progress of job {job_id}: {reason}")
+
+
+def _in_this_process(job_id: str, report: Callable[[str, object], object]) -> Callable[[str, object], object]:
+    """A forked process inherits the current job, but not the way to its worker."""
+    pid = os.getpid()
+
+    def checked(kind: str, value: object) -> object:
+        if os.getpid() == pid:
+            return report(kind, value)
+        if kind in ("chunk", "log", "progress"):
+            warn_of_lost_reports(job_id, "a forked process cannot emit() or report; return the values to the task")
+        return None
+
+    return checked
 
 
 class _IncompleteOutputs(UserDict[str, Any]):
@@ -104,8 +125,9 @@ class JobContext(StepMethods, CallMethods):
         """The batch of which the job is a member or the final job."""
         self._client = client
         self._job = job
-        self._report = report
-        self._emitter = Emitter(self.id, report, client.coder)
+        self._report = _in_this_process(self.id, report)
+        self._emitter = Emitter(self.id, self._report, client.coder)
+        self._logbook = Logbook(self._report)
         self._is_cancelled = False
         self._has_timed_out = False
         self._cause = ""
@@ -117,6 +139,8 @@ class JobContext(StepMethods, CallMethods):
         self._is_stopping = False
         self._keeps_input = True
         self._unsaved_input: Wire = {}
+        self._saves_input_first = False
+        self._source_input: object = None
         self._has_ended = False
         self._steps: Steps | None = None
         """Created from the stored steps, or by the first step, sleep or wait."""
@@ -165,18 +189,16 @@ class JobContext(StepMethods, CallMethods):
 
     def progress(self, value: object) -> None:
         """Sets the job's progress to a JSON value of up to 4 KiB. It does not wait for the server."""
-        value = copy_json("progress", value, repair=True)
-        if value is None or len(encode(value)) > _PROGRESS_BYTES_MAX:
-            raise invalid_field("progress", value, f"JSON of at most {_PROGRESS_BYTES_MAX} bytes, other than None")
+        value = copy_report("progress", value, _PROGRESS_BYTES_MAX, may_be_none=False)
         stored = self._client.coder.encode_or_drop("progress", value, _PROGRESS_BYTES_MAX)
         if "data" in stored:
-            self._report("progress", stored["data"])
+            self._logbook.add("progress", stored["data"], is_in_step=bool(self._emitter.calling_step()))
 
     def emit(self, value: object) -> None:
         """Appends a JSON value of up to 64 KiB to the job's stream. It does not wait for the server.
 
-        Any other value raises `invalid_field`, and lone surrogates become U+FFFD. A plain thread's chunks belong to the
-        running step, so use `asyncio.to_thread` if several steps run.
+        Any other value raises `InvalidReportError`, and lone surrogates become U+FFFD. A plain thread's chunks belong
+        to the running step, so use `asyncio.to_thread` if several steps run.
         """
         self._emitter.emit(value, self._steps.journal if self._steps else None)
 
@@ -185,7 +207,11 @@ class JobContext(StepMethods, CallMethods):
 
     def log(self, line: str) -> None:
         """Appends a line to the job's log. It does not wait for the server."""
-        self._report("log", valid_text(str(line)[:_LINE_LENGTH_MAX]))
+        self._logbook.add("log", _log_line(line), is_in_step=bool(self._emitter.calling_step()))
+
+    def _log_notice(self, line: str) -> None:
+        """Appends a line of the SDK's own, which is new even during a replay."""
+        self._report("log", _log_line(line))
 
     @overload
     def complete(self, *, connection: object) -> None: ...
@@ -278,7 +304,8 @@ class JobContext(StepMethods, CallMethods):
     def _arguments(self, task: str, args: list[Any], kwargs: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
         """Returns the task's parsed arguments. Invalid ones fail the job for good, unless it is postponed."""
         types = self._rules.types
-        parsed = ParsedArguments(types, self._steps and self._steps.stored_input)
+        stored = self._steps and self._steps.stored_input
+        parsed = ParsedArguments(types, stored, self._source_input, has_failure_task=bool(self._job.get("on_failure")))
         try:
             if self._rules.has_exact_signature:
                 self._rules.check_call(task, args, kwargs)
@@ -288,8 +315,14 @@ class JobContext(StepMethods, CallMethods):
             arguments = types.arguments(task, args, kwargs, parsed.load if self._keeps_input else types.load)
         except MillpondError as error:
             raise self._refuse_input(error) from None
-        self._unsaved_input = parsed.snapshots
+        self._unsaved_input = parsed.unsaved
+        self._saves_input_first = parsed.is_needed_by_failure_task
         return arguments
+
+    def _save_input(self) -> Operation[None]:
+        """The failure task needs the parsed arguments even if the job ends before it has stored a step."""
+        if self._saves_input_first:
+            yield from self._use_steps().save_input()
 
     def _refuse_input(self, cause: Exception) -> TerminalError:
         self._refusal = TerminalError(str(cause))
@@ -328,10 +361,30 @@ class JobContext(StepMethods, CallMethods):
         if self._rules.is_batch:
             return
         has_steps = any(map(self._job.get, ("step_count", "has_input", "has_run_under_lease")))
-        if self.id in self._client.inline_steps if self._client.is_inline else has_steps:
-            store = self._open_store()
-            self._steps = Steps(self, store, (yield from store.load()))
-            self._steps.gate.check_verdict()
+        source = self._job.get("source") or {}
+        needs_source = self._rules.is_typed and "reason" in source
+        if self._client.is_inline:
+            has_steps = self.id in self._client.inline_steps
+            if needs_source and (failed := self._client.inline_steps.get(source["id"])):
+                self._source_input = failed.input
+        if not has_steps and not (needs_source and source.get("has_input")):
+            return
+        store = self._open_store()
+        listing = yield from store.load()
+        self._source_input = listing.get("source_input", self._source_input)
+        self._steps = Steps(self, store, listing)
+        self._steps.gate.check_verdict()
+        if self._job.get("resumed"):
+            journal = self._steps.journal
+            self._logbook.resume(journal, [] if journal.was_suspended else (yield from self._logged_lines()))
+
+    def _logged_lines(self) -> Operation[list[str]]:
+        # A repeated line is not worth an attempt.
+        with suppress(MillpondError):
+            path = f"/jobQueues/{self.queue}/jobs/{self.id}"
+            job = yield from self._client.connection.request("GET", path, retry=False)
+            return [line["text"] for line in job.get("logs", []) if line["attempt"] == self.retry_count + 1]
+        return []
 
     def _use_steps(self) -> Steps:
         self._refuse_in_batch_handler("steps, sleeps, signals or calls")
@@ -368,6 +421,8 @@ class JobContext(StepMethods, CallMethods):
     def _note_end(self) -> None:
         if self._steps and not self._has_ended:
             self._steps.note_end(sys.exception())
+            if self._steps.gate.is_open:
+                self._logbook.end()
         self._has_ended = True
 
     def _end_steps(self) -> None:
@@ -388,6 +443,10 @@ class JobContext(StepMethods, CallMethods):
             # The loop of another thread may have closed meanwhile.
             with suppress(RuntimeError):
                 coroutine.get_loop().call_soon_threadsafe(coroutine.cancel, cause)
+
+
+def _log_line(line: object) -> str:
+    return valid_text(str(line)[:_LINE_LENGTH_MAX])
 
 
 async def cancellable(awaitable: Awaitable[object]) -> object:

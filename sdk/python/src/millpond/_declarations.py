@@ -21,6 +21,7 @@ LINKS = ("dead_letter", "on_complete", "on_failure")
 _QUEUES_PER_REQUEST = 1000
 _TASK_NAME_BYTES_MAX = 255
 _DECLARABLE = {*JobSettings.__annotations__, "priority", "on_failure"}
+_JOB_OPTIONS = {*_DECLARABLE, "cost"}
 _NEWER_OPTIONS = ("on_failure", "limit", "circuit_breaker", "cost")
 
 
@@ -49,6 +50,23 @@ def linked_queues(options: Wire) -> list[str]:
 def declarable(options: Wire) -> Wire:
     """Leaves out the job options that describe one send, such as keys and delays."""
     return {name: value for name, value in options.items() if name in _DECLARABLE}
+
+
+def is_declarable_name(task: str) -> bool:
+    """The server refuses other names. Such a task's own sends still carry its options."""
+    return task.isprintable() and len(task.encode()) <= _TASK_NAME_BYTES_MAX
+
+
+def with_declared_options(options: Wire, declared: Iterable[str]) -> Wire:
+    """Names the options of a task's job that a retry or a redrive takes from the task's declaration at that time."""
+    return options | {"declared_options": sorted(options.keys() & _JOB_OPTIONS & {*declared})}
+
+
+def without_idle_declared_options(job: Wire) -> Wire:
+    """Spares a job without options the field, which an older server refuses."""
+    if "declared_options" not in job or not _JOB_OPTIONS.isdisjoint(job):
+        return job
+    return {name: value for name, value in job.items() if name != "declared_options"}
 
 
 class Declarations:
@@ -165,9 +183,7 @@ class Declarations:
         if defaults or "options" in entry:
             entry["options"] = defaults | self._options(name, without="annotations")
         if tasks := entry.get("tasks"):
-            # The server refuses other names. Such a task's own sends still carry its options.
-            names = (task for task in tasks if task.isprintable() and len(task.encode()) <= _TASK_NAME_BYTES_MAX)
-            entry["tasks"] = {task: tasks[task] for task in names}
+            entry["tasks"] = {task: tasks[task] for task in filter(is_declarable_name, tasks)}
         return entry
 
     def _options(self, name: str, without: str = "") -> Wire:

@@ -70,6 +70,10 @@ class TerminalError(Exception):
     """Fails the job without its remaining retries."""
 
 
+class InvalidReportError(MillpondError, TerminalError):
+    """`emit` or `progress` got a value that cannot be stored. Uncaught, it fails the job without a retry."""
+
+
 class SignalTimeoutError(TerminalError):
     """A wait for a signal has timed out. Uncaught, it fails the job for good. A manual retry waits again."""
 

@@ -1,21 +1,29 @@
 """Jobs that depend on each other."""
 
+import functools
 from collections.abc import Iterable
 from typing import Any, Literal, TypeVar
 
 from ._client import Client
 from ._errors import MillpondError, invalid_field
 from ._handle import JobHandle
+from ._middleware import around_send
 from ._operation import Operation, both
 from ._options import given
 from ._records import Wire
 from ._send import PreparedJob, Sender, with_id
+from ._sending.deferred_handle import DeferredHandle
+from ._wire.names import new_id
 
 R = TypeVar("R")
 
 
 class Flow:
     """Up to 1,000 jobs, which are sent all or none."""
+
+    _send_id = ""
+    _follower: PreparedJob[Any] | None = None
+    """One of its jobs that follows Django's transaction."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -42,29 +50,47 @@ class Flow:
         except (KeyError, TypeError):
             raise invalid_field("depends_on", depends_on, "a list of handles from this flow's add()") from None
         fields = with_id(job) | given(ref=ref, queue=job.queue, depends_on=parents, on_parent_failure=on_parent_failure)
-        handle: JobHandle[R] = JobHandle(self._client, job.queue, fields["id"])
+        kind = DeferredHandle if self._client.find_transaction else JobHandle
+        handle: JobHandle[R] = kind(self._client, job.queue, fields["id"])
         self._jobs[ref], self._refs[handle] = fields, ref
         handle._with_types(job._types)
         if job.fields.get("id") is None:
             self._generated_ids.append(handle.id)
+        if job._follows_transaction:
+            self._follower = job
         return handle
 
     def _enqueue(self, *, connection: object = None) -> Operation[None]:
         """Sends the jobs, in the transaction of `connection` if it is given. It is safe to repeat after an error.
 
-        If the first job has your own `id`, a repeat of a stored flow fails with `job_conflict`.
+        Another flow with the `id` of one of its jobs fails with `job_conflict`.
         """
         if not self._jobs:
             return
         self._sent = True
-        self._client.note_send("a flow", connection)
+        self._send_id = self._send_id or new_id()
+        sender = Sender(self._client, connection).following([self._follower], "a flow")
+        if not sender.transaction:
+            self._client.note_send("a flow", connection)
+        jobs = list(self._jobs.values())
+        send = functools.partial(self._send_later if sender.transaction else self._send, sender)
+        yield from around_send(self._client.middleware.send, [job["queue"] for job in jobs], jobs, send)
+        yield from self._client.run_inline((handle.queue, handle.id) for handle in self._refs)
+
+    def _send_later(self, sender: Sender, jobs: list[Wire]) -> Operation[None]:
+        yield from ()
+        deferred = sender.defer(lambda later: self._send(later, jobs))
+        for handle in self._refs:
+            if isinstance(handle, DeferredHandle):
+                handle._after(deferred)
+
+    def _send(self, sender: Sender, jobs: list[Wire]) -> Operation[None]:
         try:
-            yield from Sender(self._client, connection).send_flow(list(self._jobs.values()))
+            yield from sender.send_flow(jobs, self._send_id)
         except MillpondError as error:
-            # Only an earlier try can have stored a generated ID, and it then stored the whole flow.
+            # An older server has no `send_id`. Only an earlier try can have stored a generated ID, with the whole flow.
             is_retry = "duplicate_id" in error.message and any(id in error.message for id in self._generated_ids)
             if error.code != "job_conflict" or not is_retry:
                 raise
-        yield from self._client.run_inline((handle.queue, handle.id) for handle in self._refs)
 
     enqueue, aenqueue = both(_enqueue)

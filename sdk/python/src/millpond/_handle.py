@@ -10,6 +10,7 @@ from typing import Any, Generic, Literal, Self, TypeVar, cast
 
 from ._client import Client
 from ._clock import now
+from ._codec import Coder
 from ._endings import ending_error, summary
 from ._errors import MillpondError, ResultTimeoutError, output_unavailable, seconds
 from ._http.connection import LONG_POLL, TRY_TIMEOUT, is_outage, retry_pause
@@ -281,7 +282,7 @@ class JobHandle(_Connected, Generic[R_co]):
                     interval = retry_pause(error)
                 else:
                     if job["state"] in ("completed", "failed", "cancelled"):
-                        output = self._client.coder.decode(f"the result of job {job['id']}", _output(job))
+                        output = _output(self._client.coder, job)
                         return self._types.load_result(output) if self._types else output
                     if job is not polled:
                         current = self._sibling(job["id"])
@@ -327,12 +328,12 @@ def _is_bystander(job: Wire, existing: Wire) -> bool:
     return reason in REFUSAL_KEYS and job.get(REFUSAL_KEYS[reason]) != existing.get(REFUSAL_KEYS[reason])
 
 
-def _output(job: Wire) -> Any:
+def _output(coder: Coder, job: Wire) -> Any:
     if job["state"] != "completed":
-        raise ending_error(job)
+        raise ending_error(job | {"output": coder.decode_error(job.get("output"))})
     if "output_error" in job:
         raise output_unavailable(job["id"], job["output_error"])
-    return job.get("output")
+    return coder.decode(f"the result of job {job['id']}", job.get("output"))
 
 
 def _describe(job: Wire) -> str:

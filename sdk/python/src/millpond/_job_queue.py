@@ -1,5 +1,6 @@
 """The calls on one job queue, for payloads of any shape."""
 
+import functools
 import logging
 from collections.abc import Iterable, Sequence
 from datetime import datetime
@@ -7,7 +8,7 @@ from typing import Any, Literal, TypeAlias, Unpack
 from uuid import UUID
 
 from ._client import Client
-from ._declarations import linked_queues
+from ._declarations import linked_queues, without_idle_declared_options
 from ._errors import MillpondError, invalid_field, seconds
 from ._handle import JobHandle
 from ._http.connection import JOBS_PER_REQUEST
@@ -271,9 +272,11 @@ class JobQueue:
         check_prepared(job)
         if job.queue != self.name:
             raise invalid_field("job.queue", job.queue, repr(self.name))
-        body = schedule_fields(expression, options) | {"job": self._client.coder.encode_job(job.fields)}
+        fields = self._client.coder.encode_job(without_idle_declared_options(job.fields))
+        body = schedule_fields(expression, options) | {"job": fields}
         yield from self._client.create_queues([self.name, *linked_queues(job.fields)])
-        yield from self._post("schedule", body, idempotent=True)
+        post = functools.partial(self._post, "schedule", idempotent=True)
+        yield from self._client.connection.newer_fields.send(body, post)
 
     def _unschedule(self, key: str = "") -> Operation[None]:
         yield from self._post("unschedule", _schedule_key(key), idempotent=True)

@@ -119,6 +119,9 @@ def _changed(queue: str, job: Wire, outgoing: OutgoingJob) -> Wire:
     changed |= to_wire(outgoing.options, JobOptions)
     if outgoing.queue != queue or changed.get("id") != job.get("id"):
         raise MillpondError("invalid_middleware", "send middleware cannot change the queue or the ID of a job")
+    if "declared_options" in job:
+        unchanged = (name for name in job["declared_options"] if name in changed and changed[name] == job[name])
+        changed["declared_options"] = list(unchanged)
     if "data" in job or outgoing.data is not None:
         changed["data"] = copy_json("data", outgoing.data)
     return changed

@@ -10,6 +10,7 @@ from ._http import blocking, connection, transport
 from ._http.database_id import KnownDatabases
 from ._http.newer_fields import NewerFields
 from ._records import Attempt, Job, JobQueueInfo, JobStep, MemberCounts
+from ._send import PreparedJob
 from ._steps import store
 from ._tasks import inline, registry
 from ._wire import typed
@@ -26,7 +27,8 @@ _MOVED = {
 
 
 def _restore_connection(self: connection.Connection, state: dict[str, Any]) -> None:
-    vars(self).update({"databases": KnownDatabases(), "newer_fields": NewerFields(connection.PROBE_INTERVAL)} | state)
+    added = {"databases": KnownDatabases(), "newer_fields": NewerFields(connection.PROBE_INTERVAL)}
+    vars(self).update(added | {"schema_version": 0, "schema_version_until": 0.0} | state)
 
 
 def _restore_server(self: AttachedServer, state: dict[str, Any]) -> None:
@@ -35,7 +37,9 @@ def _restore_server(self: AttachedServer, state: dict[str, Any]) -> None:
     vars(self).update(state, _state=State.STOPPED, _output=b"", _failure=None)
 
 
-def _restore_record(self: Attempt | Job | JobQueueInfo | JobStep | MemberCounts, state: list[Any]) -> None:
+def _restore_record(
+    self: Attempt | Job | JobQueueInfo | JobStep | MemberCounts | PreparedJob[Any], state: list[Any]
+) -> None:
     for at, field in enumerate(dataclasses.fields(self)):
         object.__setattr__(self, field.name, state[at] if at < len(state) else field.default)
 
@@ -54,6 +58,7 @@ def install() -> None:
     JobQueueInfo.__setstate__ = _restore_record  # type: ignore[attr-defined]
     JobStep.__setstate__ = _restore_record  # type: ignore[attr-defined]
     MemberCounts.__setstate__ = _restore_record  # type: ignore[attr-defined]
+    PreparedJob.__setstate__ = _restore_record  # type: ignore[attr-defined]
     Client.__setstate__ = _restore_with_defaults  # type: ignore[attr-defined]
     registry.Registry.__setstate__ = _restore_with_defaults  # type: ignore[attr-defined]
     connection.Connection.__setstate__ = _restore_connection  # type: ignore[attr-defined]

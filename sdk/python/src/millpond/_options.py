@@ -200,6 +200,8 @@ class RedriveOptions(TypedDict, total=False):
     created_before: datetime
     limit: int
     validate_only: bool
+    reset_options: bool
+    """Drops the options that a task's job got in its send call, such as with `using`. Default: false."""
 
 
 class Backoff(TypedDict, total=False):
@@ -280,6 +282,11 @@ def overridden(fields: Mapping[str, Any], options: Mapping[str, object]) -> dict
     """Applies the options of `using`. The task of a decorator's `on_failure` does not belong to another queue."""
     stale = {"on_failure_task": None} if "on_failure" in options and "on_failure_task" in fields else {}
     return {**fields, **stale, **to_wire(options, JobOptions)}
+
+
+def given_names(options: Mapping[str, object]) -> frozenset[str]:
+    """Returns the fields that `overridden` sets for these options."""
+    return frozenset([*options, "on_failure_task"] if "on_failure" in options else options)
 
 
 def from_wire(fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -5,13 +5,13 @@ import re
 import warnings
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Generic, TypeVar
 from urllib.parse import quote
 
 from ._client import Client
 from ._clock import now
-from ._declarations import LINKS, linked_queues
+from ._declarations import LINKS, linked_queues, without_idle_declared_options
 from ._errors import MillpondError, invalid_field, seconds
 from ._handle import REFUSAL_KEYS, JobHandle
 from ._http.connection import JOBS_PER_REQUEST, PROBE_INTERVAL
@@ -20,7 +20,9 @@ from ._middleware import around_send
 from ._operation import Operation
 from ._options import Duration
 from ._records import Wire
-from ._sending.sql import call_in_transaction, send_in_transaction
+from ._sending.deferred import DeferredSend, Transaction
+from ._sending.deferred_handle import DeferredHandle
+from ._sending.sql import call_in_transaction, for_schema, has_newer_schema, send_in_transaction
 from ._wire.json import encode
 from ._wire.names import check_id, new_id
 from ._wire.typed import Types
@@ -40,6 +42,7 @@ class PreparedJob(Generic[R_co]):
     fields: Wire
     _types: Types | None = field(default=None, repr=False, compare=False)
     _task: str | None = field(default=None, repr=False, compare=False)
+    _follows_transaction: bool = field(default=False, repr=False, compare=False)
 
 
 def check_prepared(job: object, name: str = "job") -> None:
@@ -60,6 +63,10 @@ class Sender:
     client: Client
     connection: object = None
     timeout: Duration | None = None
+    transaction: Transaction | None = None
+    """If set, the jobs wait for its commit."""
+    subject: str = ""
+    """Their name in a warning."""
 
     def __post_init__(self) -> None:
         if self.client.is_inline or self.client.connection.is_recorder:
@@ -74,6 +81,27 @@ class Sender:
             warnings.warn(f"{message}; override the millpond_database fixture to test transactions", stacklevel=1)
             self.connection = None
 
+    def following(self, jobs: Iterable[object], subject: str) -> "Sender":
+        """Returns a sender that waits for Django's open transaction, if one of the jobs follows that."""
+        follows = (isinstance(job, PreparedJob) and job._follows_transaction for job in jobs)
+        if self.connection is not None or not self.client.find_transaction or not any(follows):
+            return self
+        return replace(self, transaction=self.client.open_transaction(), subject=subject)
+
+    def after(self, is_earlier: Callable[[DeferredSend], bool], subject: str) -> "Sender":
+        """Returns a sender that waits for Django's open transaction if such a send does, so that it stays behind that."""
+        transaction = self.client.open_transaction() if self.connection is None else None
+        if not transaction or not any(map(is_earlier, transaction.unsent())):
+            return self
+        return replace(self, transaction=transaction, subject=subject)
+
+    def defer(self, send: "Callable[[Sender], Operation[object]]") -> DeferredSend:
+        """Calls `send` at the commit, or when a handle is read before that."""
+        assert self.transaction
+        return DeferredSend(
+            self.transaction, self.subject, lambda connection: send(Sender(self.client, connection, self.timeout))
+        )
+
     def send(self, jobs: Iterable[PreparedJob[R]]) -> Operation[list[JobHandle[R]]]:
         return (yield from self.run_inline((yield from self.store(jobs))))
 
@@ -81,16 +109,27 @@ class Sender:
         prepared = list(jobs)
         fields = [with_id(job) for job in prepared]
         queues = [job.queue for job in prepared]
-        return around_send(self.client.middleware.send, queues, fields, functools.partial(self.send_as_given, prepared))
+        send = self._send_later if self.transaction else self.send_as_given
+        return around_send(self.client.middleware.send, queues, fields, functools.partial(send, prepared))
+
+    def _send_later(self, prepared: list[PreparedJob[R]], fields: list[Wire]) -> Operation[list[JobHandle[R]]]:
+        yield from ()
+        handles: list[DeferredHandle[R]] = [
+            DeferredHandle(self.client, job.queue, sent["id"]) for job, sent in zip(prepared, fields, strict=True)
+        ]
+
+        def send(sender: Sender) -> Operation[None]:
+            for handle, outcome in zip(handles, (yield from sender.send_as_given(prepared, fields)), strict=True):
+                handle._adopt(outcome)
+
+        deferred = self.defer(send)
+        return [handle._after(deferred)._with_types(job._types) for handle, job in zip(handles, prepared, strict=True)]
 
     def run_inline(self, handles: list[JobHandle[R]]) -> Operation[list[JobHandle[R]]]:
         # A job stays queued while it runs inline, so a debounced send can have replaced one that has already started.
         stored = (handle for handle in handles if handle.created or handle.reason == "debounced")
         yield from self.client.run_inline((handle.queue, handle.id) for handle in stored)
         return handles
-
-    def send_flow(self, jobs: list[Wire]) -> Operation[None]:
-        return around_send(self.client.middleware.send, [job["queue"] for job in jobs], jobs, self._send_flow)
 
     def publish(self, event: str, job: Wire) -> Operation[list[JobHandle[Any]]]:
         handles = yield from around_send(
@@ -119,21 +158,20 @@ class Sender:
                 yield from self.client.shared_keys.note_sent(self.client.connection, job.queue, sent)
         return [handle._with_types(job._types) for handle, job in zip(handles, prepared, strict=True)]
 
-    def _send_flow(self, jobs: list[Wire]) -> Operation[None]:
+    def send_flow(self, jobs: list[Wire], send_id: str) -> Operation[None]:
+        """Takes the jobs as the middleware has left them."""
         jobs = self.client.coder.encode_jobs(jobs)
         queues = list(dict.fromkeys(job["queue"] for job in jobs))
         with tracing.span(self.client, "flow", queues[0] if len(queues) == 1 else None, jobs) as carrier:
             queues += [name for job in jobs for name in linked_queues(job)]
             if self.connection is None:
+                jobs = [job | {"send_id": send_id} for job in jobs]
                 yield from self.post("/jobs:flow", lambda traced: {"jobs": traced}, jobs, carrier, queues)
             else:
-                content = encode(with_context(jobs, carrier))
-                yield from send_in_transaction(
-                    self.client, self.connection, "send_flow", queues, content, self._deadline()
-                )
+                yield from self._write("send_flow", queues, outgoing(jobs, carrier))
 
     def _publish(self, event: str, job: Wire) -> Operation[list[JobHandle[Any]]]:
-        job = self.client.coder.encode_job(job)
+        job = self.client.coder.encode_job(job) | ({"send_id": new_id()} if job.get("id") else {})
         with tracing.span(self.client, "publish", event, [job]) as carrier:
 
             def post(fields: Wire) -> Operation[Any]:
@@ -156,11 +194,13 @@ class Sender:
         queues = [queue, *(name for job in jobs for name in linked_queues(job))]
         with tracing.span(self.client, "send", queue, jobs) as carrier:
             if self.connection is not None:
-                content = encode(with_context(jobs, carrier))
-                yield from send_in_transaction(
-                    self.client, self.connection, "send_jobs", queues, content, self._deadline()
-                )
+                yield from self._write("send_jobs", queues, outgoing(jobs, carrier))
                 return [JobHandle(self.client, queue, job["id"]) for job in jobs]
+            # The server then tells an earlier try of this call from another send with the caller's ID.
+            jobs = [
+                job | {"send_id": new_id()} if own.fields.get("id") else job
+                for own, job in zip(prepared, jobs, strict=True)
+            ]
             path = f"/jobQueues/{queue}:send"
             response = yield from self.post(path, lambda traced: {"jobs": traced}, jobs, carrier, queues)
         results = list(zip(prepared, response["results"], strict=True))
@@ -175,7 +215,17 @@ class Sender:
 
     def call(self, function: str, queues: list[str], argument: Wire) -> Operation[str]:
         """Calls a SQL function in the transaction."""
-        return call_in_transaction(self.client, self.connection, function, queues, argument, self._deadline())
+        deadline = self._deadline()
+        argument = yield from for_schema(self.client, self.connection, queues, argument, deadline)
+        return (yield from call_in_transaction(self.client, self.connection, function, queues, argument, deadline))
+
+    def has_newer_schema(self, queues: list[str]) -> Operation[bool]:
+        return has_newer_schema(self.client, self.connection, queues, self._deadline())
+
+    def _write(self, function: str, queues: list[str], jobs: list[Wire]) -> Operation[None]:
+        deadline = self._deadline()
+        body = yield from for_schema(self.client, self.connection, queues, {"jobs": jobs}, deadline)
+        yield from send_in_transaction(self.client, self.connection, function, queues, encode(body["jobs"]), deadline)
 
     def post(
         self,
@@ -189,10 +239,11 @@ class Sender:
         server, deadline = self.client.connection, self._deadline()
         while True:
             carrier = carrier if now() >= server.untraced_until else {}
-            content = body(with_context(jobs, carrier))
+            content = body(outgoing(jobs, carrier))
             idempotent = not jobs or bool(jobs[0].get("id")) or "repeat" in jobs[0] or "id_seed" in content
+            request = functools.partial(server.request, "POST", path, idempotent=idempotent, deadline=deadline)
             try:
-                return (yield from server.request("POST", path, content, idempotent=idempotent, deadline=deadline))
+                return (yield from server.newer_fields.send(content, request))
             except MillpondError as error:
                 field = (error.field or "").rpartition(".")[2]
                 if carrier and error.code == "unknown_field" and field == "trace_context":
@@ -224,7 +275,8 @@ def with_debounce_key(job: PreparedJob[Any], fields: Wire) -> Wire:
     return fields | {"singleton_key": f"{quote(job._task)}:{key}"}
 
 
-def with_context(jobs: list[Wire], carrier: tracing.Carrier) -> list[Wire]:
+def outgoing(jobs: list[Wire], carrier: tracing.Carrier) -> list[Wire]:
+    jobs = list(map(without_idle_declared_options, jobs))
     return [{"trace_context": carrier} | job for job in jobs] if carrier else jobs
 
 

@@ -9,10 +9,11 @@ from typing import Any, Generic, ParamSpec, Self, TypeVar, Unpack
 from uuid import UUID
 
 from ._client import Client
+from ._declarations import is_declarable_name, with_declared_options
 from ._errors import MillpondError, invalid_field
 from ._handle import JobHandle
 from ._operation import arun, run
-from ._options import Duration, JobOptions, ServiceSettings, overridden
+from ._options import Duration, JobOptions, ServiceSettings, given_names, overridden
 from ._records import Wire
 from ._send import PreparedJob, Sender
 from ._tasks.rules import TaskRules
@@ -44,6 +45,9 @@ def default_name(function: Callable[..., object]) -> str:
 
 class Task(Generic[P, R, C]):
     """A registered function. Calling it runs it in place, and `enqueue` sends it to a worker."""
+
+    _given: frozenset[str] = frozenset()
+    """The options that come from `using`."""
 
     def __init__(
         self, client: Client, function: Callable[P, C], name: str | None, queue: str, options: Wire, rules: Wire
@@ -88,6 +92,7 @@ class Task(Generic[P, R, C]):
         task = object.__new__(type(self))
         vars(task).update(vars(self))
         task._options = overridden(self._options, options)
+        task._given = self._given | given_names(options)
         for name, alternative in (("delay", "start_at"), ("start_at", "delay")):
             if name in options and alternative not in options:
                 task._options.pop(alternative, None)
@@ -104,7 +109,8 @@ class Task(Generic[P, R, C]):
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
         """Stores a job that calls the function with these arguments, which must be JSON unless the task is typed."""
-        return run(self._sender().send([self._prepare(args, kwargs)]))[0]
+        job = self._prepare(args, kwargs)
+        return run(self._sender().following([job], f"a job of the stub {self.name}").send([job]))[0]
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
         return (await arun(self._sender().send([self._prepare(args, kwargs)])))[0]
@@ -131,7 +137,12 @@ class Task(Generic[P, R, C]):
         payload = types.payload(self.name, args, kwargs)
         is_declared = self.name in self._client.task_options.get(self.queue, ())
         cost_max = self._client.cost_max(self.queue)
-        fields = self._rules.cost.added_to(self._options, payload, cost_max, is_declared=is_declared) | {
-            "data": payload
-        }
+        options = self._rules.cost.added_to(self._options, payload, cost_max, is_declared=is_declared)
+        self._client.note_task(self.queue, self.name)
+        fields = self._marked(options, is_declared=is_declared and is_declarable_name(self.name)) | {"data": payload}
         return PreparedJob(self.queue, fields, types if types.serves_handles else None, self.name)
+
+    def _marked(self, options: Wire, *, is_declared: bool) -> Wire:
+        """Without a worker's declaration to take them from later, every option counts as given."""
+        declared = [*(self._options.keys() - self._given), *self._rules.cost.declared_names(self._options)]
+        return with_declared_options(options, declared if is_declared and not self._client.is_inline else ())

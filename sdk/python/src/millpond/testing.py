@@ -25,7 +25,7 @@ from ._records import Job, Wire
 from ._streams.buffer import ChunkBuffer
 from ._task import Task
 from ._tasks.completion import NotCommittedError
-from ._tasks.execution import Execution, settle_request
+from ._tasks.execution import FETCH_FIELDS, Execution, settle_request
 from ._tasks.holds import hold_requests, warn_of_refused_hold
 from ._tasks.inline import RunHere, settle_unfenced, thread_runner
 from ._tasks.registry import Registry, registries
@@ -186,9 +186,8 @@ class TestServer:
                 if (id(registry), queue) not in declared:
                     declared.add((id(registry), queue))
                     yield from Declarations(self._connection, registry.declared([queue])).apply(None)
-            fetched = yield from self._connection.request(
-                "POST", f"/jobQueues/{queue}:fetch", {"include_metadata": True}
-            )
+            body = owners[0].fetch_fields(queue) | FETCH_FIELDS
+            fetched = yield from self._connection.request("POST", f"/jobQueues/{queue}:fetch", body)
             for job in fetched["jobs"]:
                 return _registry_for(job, owners[0], newest_first), job
         return None

@@ -89,6 +89,9 @@ class Connection:
         self.transport, self._base = _parse(server.url if isinstance(server, AttachedServer) else server)
         self.sql_queues: dict[str, Wire] = {}
         """The job queues that SQL sends have read."""
+        self.schema_version = 0
+        self.schema_version_until = 0.0
+        """When the version of the SQL functions has to be read again."""
         self.databases = KnownDatabases()
         self.newer_fields = NewerFields(PROBE_INTERVAL)
         self.untraced_until = 0.0

@@ -1,6 +1,9 @@
 """Streams jobs into a batch. Each has an ID, or a `repeat` from which the server derives one, so requests can be retried."""
 
 import functools
+import itertools
+import json
+import zlib
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, TypeAlias
@@ -13,7 +16,7 @@ from .._integrations import tracing
 from .._middleware import around_send
 from .._operation import Operation
 from .._records import BatchReport, SkippedJob, Wire
-from .._send import REQUEST_BYTES_MAX, PreparedJob, Sender, check_prepared, locate, with_context, with_id
+from .._send import REQUEST_BYTES_MAX, PreparedJob, Sender, check_prepared, locate, outgoing, with_id
 from .._warnings import logger
 from .._wire.json import encode
 from .repeats import Repeats, for_older_server, with_digest
@@ -22,6 +25,15 @@ from .sql import abort_transaction, require_transaction
 Members: TypeAlias = Iterable[PreparedJob[Any]] | AsyncIterable[PreparedJob[Any]]
 
 SKIPPED_LISTED_MAX = 1000
+
+
+def peek(members: Members) -> tuple[list[object], Members]:
+    """Returns the first job unless they are async, and then all of them."""
+    if not isinstance(members, Iterable):
+        return [], members
+    rest = iter(members)
+    first = list(itertools.islice(rest, 1))
+    return [*first], itertools.chain(first, rest)
 
 
 class _Pages:
@@ -80,8 +92,11 @@ class BatchSender:
     sent_count: int = 0
     report: BatchReport = field(default_factory=lambda: BatchReport(skipped_count=0, skipped=[]))
     has_skipped_id: bool = False
+    _held: list[bytes] = field(default_factory=list)
+    """The requests that wait for the sender's transaction. They are compressed, because a batch has no size limit."""
 
     def send(self, members: Members, *, seal: bool = False) -> Operation[None]:
+        """Holds the jobs until `release` if the sender has a transaction."""
         connection = self.sender.connection
         if connection is not None:
             yield from require_transaction(connection)
@@ -95,15 +110,31 @@ class BatchSender:
                 )
             raise
 
+    def release(self, sender: Sender, id: str = "") -> Operation[None]:
+        """Sends the held jobs, to the batch with this ID unless they create it."""
+        self.sender = sender
+        self.id = id
+        while self._held:
+            yield from self._send_or_split(*json.loads(zlib.decompress(self._held.pop(0))))
+
+    @property
+    def _is_first_page(self) -> bool:
+        """Whether the middleware has yet to see the final job."""
+        return "final_job" in self.fields and not self._held
+
+    @property
+    def _may_use_sql(self) -> bool:
+        return self.sender.connection is not None or self.sender.transaction is not None
+
     def _send_pages(self, members: Members, seal: bool) -> Operation[None]:
         client = self.sender.client
-        can_change = client.middleware.send or client.coder.has_codec or self.sender.connection is not None
+        can_change = client.middleware.send or client.coder.has_codec or self._may_use_sql
         pages = _Pages(members)
         while pages.has_more:
             page = yield pages
             jobs = [(job.fields if self.repeats else with_id(job)) | {"queue": job.queue} for job in page]
             offered = [job.fields | {"queue": job.queue} for job in page] if can_change else jobs
-            if not self.id:
+            if self._is_first_page:
                 jobs.append(self.fields["final_job"])
             if jobs:
                 results: list[Wire] = []
@@ -127,20 +158,22 @@ class BatchSender:
     def _send_page(self, results: list[Wire], seal: bool, offered: list[Wire], jobs: list[Wire]) -> Operation[None]:
         """Takes the jobs as the middleware has left them."""
         jobs = self.sender.client.coder.encode_jobs(jobs)
-        if not self.id:
+        if self._is_first_page:
             *jobs, self.fields["final_job"] = jobs
         if self.sender.client.coder.has_codec:
             # A digest can confirm a guess at the payload, and an ID is enough to recognize a repeat.
             offered = [own | {"data": None} if own.get("id") else own for own in offered]
-        is_sql = self.sender.connection is not None
         jobs = [
-            with_digest(own, job, is_sql=is_sql) if self.repeats or own.get("id") else job
+            with_digest(own, job, is_sql=self._may_use_sql) if self.repeats or own.get("id") else job
             for own, job in zip(offered, jobs, strict=False)
         ]
         if self.repeats:
             is_inline = self.sender.client.is_inline
             jobs = [self.repeats.number(*pair, is_inline=is_inline) for pair in zip(offered, jobs, strict=False)]
-        results += yield from self._send_or_split(jobs, seal)
+        if self.sender.transaction:
+            self._held.append(zlib.compress(encode([jobs, seal]), 1))
+        else:
+            results += yield from self._send_or_split(jobs, seal)
 
     def _send_or_split(self, jobs: list[Wire], seal: bool) -> Operation[list[Wire]]:
         try:
@@ -174,7 +207,7 @@ class BatchSender:
                 return self.sender.post(path, body, jobs, carrier, queues)
 
             if self.sender.connection is not None:
-                response = yield from self._call(queues, body(with_context(jobs, carrier)))
+                response = yield from self._call(queues, body(outgoing(jobs, carrier)))
             else:
                 response = yield from (self.requests.persist(post) if self.requests else post())
         if not self.id:

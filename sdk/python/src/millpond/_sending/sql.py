@@ -1,11 +1,15 @@
 """Sends jobs on the application's own database connection, so that they commit or roll back with its writes."""
 
+import math
 from contextlib import suppress
 from typing import Any
 
 from .._client import Client
+from .._clock import now
 from .._errors import MillpondError
+from .._http.connection import PROBE_INTERVAL
 from .._http.database_id import DATABASE_ID
+from .._http.newer_fields import without
 from .._operation import Operation
 from .._records import Wire
 from .._warnings import warn_once
@@ -29,6 +33,13 @@ _STATEMENT = """
     where "{schema}".job_queue_uid(q, options) = cast(:uid as text) and cast(:database as text) in ('', {database_id})"""
 # Unlike a `select`, it takes no snapshot, which would hide a queue that the call goes on to create or change.
 _SHOW_ISOLATION = "show transaction_isolation"
+# A sender's role may not call the function, and an old schema lacks it.
+_SCHEMA_VERSION = """
+    select coalesce(
+        substring(pg_get_functiondef(to_regprocedure(cast(:function as text))) from 'RETURN ([0-9]+)'), '0'
+    ) as id"""
+_NEWER_SCHEMA = 20
+"""The first version with `declared_options` and `confirmed`."""
 _ONE_SNAPSHOT = ("repeatable read", "serializable")
 _SETTLEMENT_NOT_ALLOWED = "MP012"
 _UNDEFINED_SCHEMA = "3F000"
@@ -56,6 +67,27 @@ def abort_transaction(connection: object) -> Operation[None]:
     """Runs a statement that fails, so that the transaction can only roll back."""
     with suppress(Exception):
         yield Statement(connection, "select cast('Millpond has aborted this transaction' as integer) as id", {})
+
+
+def has_newer_schema(client: Client, connection: object, queues: list[str], deadline: float) -> Operation[bool]:
+    """Asks first, because a refused field or a missing function would abort the transaction."""
+    server = client.connection
+    if server.schema is not None and now() >= server.schema_version_until:
+        # The first query takes the transaction's snapshot, which must include the queues.
+        yield from _read_queues(client, queues, deadline, fresh=False)
+        function = f'"{server.schema}".schema_version()'
+        version, *_ = yield Statement(connection, _SCHEMA_VERSION, {"function": function})
+        server.schema_version = int(version)
+        server.schema_version_until = math.inf if server.schema_version >= _NEWER_SCHEMA else now() + PROBE_INTERVAL
+    return server.schema_version >= _NEWER_SCHEMA
+
+
+def for_schema(client: Client, connection: object, queues: list[str], body: Wire, deadline: float) -> Operation[Wire]:
+    """Leaves out what the SQL functions would refuse in the body's `jobs` and `final_job`."""
+    is_marked = any("declared_options" in job for job in (*body.get("jobs", []), body.get("final_job", {})))
+    if not is_marked or (yield from has_newer_schema(client, connection, queues, deadline)):
+        return body
+    return without(body, ["declared_options"])
 
 
 def call_in_transaction(
@@ -93,10 +125,7 @@ def send_in_transaction(
     text = _STATEMENT.format(schema=server.schema, call=function + _CALLS[function], database_id=DATABASE_ID)
     # A queue may have been deleted or replaced since it was read.
     for fresh in (False, True):
-        for name in dict.fromkeys(queues):
-            if fresh or name not in server.sql_queues:
-                server.sql_queues[name] = yield from _read_queue(client, name, deadline)
-                server.databases.update(server.sql_queues[name])
+        yield from _read_queues(client, queues, deadline, fresh=fresh)
         queue = server.sql_queues[queues[0]]
         options = encode({"environment": queue["name"].rpartition("/jobQueues/")[0]})
         parameters = {"queue": queue["id"], "jobs": jobs.decode(), "options": options.decode(), "uid": queue["uid"]}
@@ -153,6 +182,14 @@ def _sql_state(error: Exception) -> str:
     # SQLAlchemy and Django wrap the driver's error.
     states = (getattr(each, name, None) for each in (error, error.__cause__) for name in ("sqlstate", "pgcode"))
     return next(filter(None, states), "")
+
+
+def _read_queues(client: Client, names: list[str], deadline: float, *, fresh: bool) -> Operation[None]:
+    server = client.connection
+    for name in dict.fromkeys(names):
+        if fresh or name not in server.sql_queues:
+            server.sql_queues[name] = yield from _read_queue(client, name, deadline)
+            server.databases.update(server.sql_queues[name])
 
 
 def _read_queue(client: Client, name: str, deadline: float) -> Operation[Any]:

@@ -21,13 +21,18 @@ class Journal:
         """That of the latest call."""
         self.received_order = 0
         """The greatest order of the outcomes that the task has received."""
+        self.has_new_outcome = False
+        """Whether the task has received one that no earlier run has stored as received."""
+        self.was_suspended = any(not step.get("order") and step["state"] != "cancelled" for step in steps)
+        """Whether an earlier run has come as far as a call whose outcome it did not receive."""
         self._entries = {key_of(step): step for step in steps}
         self._orders = itertools.count(max((step.get("order", 0) for step in steps), default=0) + 1)
         self._last_unordered_start = max((step["start_time"] for step in steps if _is_unordered(step)), default="")
         ordered = [(step["order"], key_of(step)) for step in steps if step.get("order") and not step.get("superseded")]
         self._expected = sorted(ordered, reverse=True)
+        self._last_order: int = self._expected[0][0] if ordered else 0
         superseded = [step["order"] for step in steps if step.get("order") and step.get("superseded")]
-        self._first_emitting_order: int = min([self._expected[0][0], *superseded]) if ordered else 0
+        self._first_emitting_order: int = min([self._last_order, *superseded])
         self._claimed: set[StepKey] = set()
         self._counts: Counter[tuple[str, str]] = Counter()
         """By kind and name, the occurrence up to which all are claimed."""
@@ -54,6 +59,12 @@ class Journal:
 
     def note_received(self, call: Call) -> None:
         self.received_order = max(self.received_order, call.order or 0)
+        self.has_new_outcome |= not call.is_replayed
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether an earlier run is known to have passed this point, as long as there is no new outcome."""
+        return self.was_suspended or self.received_order < self._last_order
 
     @property
     def is_replaying(self) -> bool:

@@ -72,6 +72,9 @@ class Steps:
         # An older server reports the first thing that it does not know, which must be a field.
         self.writer.defer(Write(None, {"replay": parsed, "kind": "input", "name": "input"}), 0)
 
+    def save_input(self) -> Operation[None]:
+        return self.gate.guard(self.writer.write(self.writer.unsaved))
+
     def open(self, lane: Lane, kind: str, names: list[str]) -> Operation[list[Call]]:
         for name in names:
             self._check_call(name)
@@ -211,9 +214,11 @@ class Steps:
 
     def _save_for_next_run(self) -> Operation[None]:
         unsaved = self.writer.unsaved
+        # A timeout or a failed call without a stored receipt is one that a manual retry can repeat.
+        may_repeat = any(write.call and write.call.state in ("timed_out", "failed") for write in unsaved)
+        has_effects = self._has_run_steps or (self.context._logbook.has_news and not may_repeat)
         try:
-            # A timeout without a stored receipt is one that a manual retry can repeat.
-            if self._has_run_steps or any(write.fields.keys() - {"number", "order"} for write in unsaved):
+            if has_effects or any(write.fields.keys() - {"number", "order"} for write in unsaved):
                 yield from self.writer.write(unsaved)
         except StaleLease:
             return

@@ -64,10 +64,10 @@ class ServerSteps:
         self._requests = AttemptRequests(server, job, is_cancelled)
 
     def load(self) -> Operation[Wire]:
-        """Returns the `steps` other than signals, with any `input` and `linger`."""
+        """Returns the `steps` other than signals, with any `input`, `source_input` and `linger`."""
         pages = yield from self._persist(lambda: self._server.whole_pages(f"{self._path}/steps"))
         steps = [self._coder.decode_step(step) for page in pages for step in page["steps"] if step["kind"] != "signal"]
-        return self._coder.decode_fields(pages[0], "input") | {"steps": steps}
+        return self._coder.decode_fields(pages[0], "input", "source_input") | {"steps": steps}
 
     def write(self, items: list[Wire]) -> Operation[list[Wire]]:
         """Returns the `outcome` of each item, with its `step`. A refusal raises `TerminalError`."""
@@ -168,6 +168,10 @@ class InlineSteps:
     @property
     def calls(self) -> MemoryCalls:
         return self._journal.calls
+
+    @property
+    def input(self) -> object:
+        return deepcopy(self._journal.input)
 
     @property
     def entries(self) -> list[Wire]:

@@ -102,7 +102,7 @@ class Writer:
             self._warned.add(topic)
             self._unsaved_topics.append(topic)
         _logger.warning("job %s: %s", self._gate.context.id, message)
-        self._gate.context.log(f"warning: {message}")
+        self._gate.context._log_notice(f"warning: {message}")
 
     def _due(self, call: Call) -> list[Write]:
         unsaved = self._unsaved.copy().values()

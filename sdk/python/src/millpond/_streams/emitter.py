@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 
 from .._codec import Coder
-from .._errors import MillpondError, invalid_field
+from .._errors import MillpondError
 from .._operation import Operation
 from .._records import Wire
 from .._running import running
@@ -16,7 +16,7 @@ from .._step_call import running_step, running_try
 from .._steps.call import StepKey
 from .._steps.journal import Journal
 from .._warnings import warn_once
-from .._wire.json import copy_json, encode
+from .._wire.json import copy_report
 
 _CHUNK_BYTES_MAX = 64 << 10
 _CANCELLATION_CHECK_INTERVAL = 0.5
@@ -54,11 +54,9 @@ class Emitter:
         self._is_completing = True
 
     def emit(self, value: object, journal: Journal | None) -> None:
-        data = copy_json("chunk", value, repair=True)
-        if len(encode(data)) > _CHUNK_BYTES_MAX:
-            raise invalid_field("chunk", value, f"JSON of at most {_CHUNK_BYTES_MAX} bytes")
+        data = copy_report("chunk", value, _CHUNK_BYTES_MAX)
         chunk: Wire = {}
-        if step := self._calling_step():
+        if step := self.calling_step():
             if step in self._discarded:
                 return
             chunk["step"] = step
@@ -80,7 +78,7 @@ class Emitter:
         with _counting:
             self._emitted_count += 1
 
-    def _calling_step(self) -> Wire | None:
+    def calling_step(self) -> Wire | None:
         step = running_step.get()
         step_try = running_try.get()
         if step and step_try and step.job_id == self._job_id:

@@ -103,14 +103,16 @@ def _call(context: "JobContext", sender: Sender, fields: Wire) -> Operation[None
     server = sender.client.connection
     fence = {"lease_generation": context._job["lease_generation"]}
     touch = {"jobs": [{"id": context.id} | fence]}
-    for _ in range(_RENEWALS_MAX + 1):
+    can_confirm = yield from sender.has_newer_schema([context.queue])
+    for renewals in range(_RENEWALS_MAX + 1):
+        # An earlier snapshot does not show that the queue allows it, but a touch after the server's consent proves that.
+        options = fence | {"confirmed": renewals > 0} if can_confirm else fence
         if context._steps:
             context._steps.gate.check_verdict()
         if context._lacks_lease():
             break
-        if (
-            yield from sender.call("complete_job", [context.queue], fields | {"id": context.id, "options": fence})
-        ) == "true":
+        argument = fields | {"id": context.id, "options": options}
+        if (yield from sender.call("complete_job", [context.queue], argument)) == "true":
             return
         # After an outage, a lease is overdue in SQL until the server has extended it.
         touched = yield from context._persist(

@@ -32,6 +32,10 @@ class TaskCost:
             field = "cost" if self._function else "default_cost"
             raise invalid_field(field, self._function or self.declared["cost"], f"none without a limit: {remedy}")
 
+    def declared_names(self, options: Wire) -> list[str]:
+        """Returns `cost` if the job gets the default, and not the value of a function or of the call."""
+        return [] if self._function or "cost" in options else ["cost"]
+
     def added_to(self, options: Wire, payload: Wire, cost_max: float, *, is_declared: bool) -> Wire:
         """Leaves a declared default to the server, so that queued jobs follow a change and copies do not inherit it.
 

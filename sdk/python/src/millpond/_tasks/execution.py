@@ -59,6 +59,8 @@ class Settlement(NamedTuple):
         return self._replace(fields=self.fields | {"outage": is_outage})
 
 
+FETCH_FIELDS = {"include_metadata": True}
+"""What a fetch must ask for, so that its jobs have all that an `Execution` reads."""
 RELEASE = Settlement("release", {})
 
 
@@ -224,9 +226,10 @@ class Execution:
 
     def _fail(self, error: BaseException) -> None:
         self.error = error
+        stored = stored_error(error)
         attributes = public_attributes(error) if self.rules.is_bare else {}
         caught = {"caught_failures": self._blame.caught} if self._blame.caught else {}
-        fields: Wire = {"output": stored_error(error) | attributes | caught} | self._blame.fields
+        fields: Wire = {"output": self._client.coder.encode_error(stored, attributes) | caught} | self._blame.fields
         is_retried = self._blame.is_refused_repeat or (self.rules.retries(error) and not self._blame.is_final)
         if is_retried and isinstance(outcome := chosen_outcome(error), RetryAfterError):
             fields["delay"] = duration(outcome.delay)

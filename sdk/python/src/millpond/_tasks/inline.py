@@ -113,7 +113,7 @@ def _resume(registry: Registry, job: Wire, count: int) -> Operation[None]:
     client, flow = registry.client, []
     if "flow_id" in job:
         flow = yield from client.connection.pages(f"/jobFlows/{job['flow_id']}", "jobs")
-    yield from _run_attempts(registry, job, count)
+    yield from _run_attempts(registry, job, count, is_resumed=True)
     yield from client.run_inline((each["queue"], each["id"]) for each in flow if each.get("blocked"))
     if "batch_id" in job and "batch_counts" not in job:
         yield from JobBatch(client, job["batch_id"])._finish_inline()
@@ -124,7 +124,7 @@ def _is_delayed(job: Wire) -> bool:
     return read.start_at > read.create_time
 
 
-def _run_attempts(registry: Registry, job: Wire, count: int) -> Operation[None]:
+def _run_attempts(registry: Registry, job: Wire, count: int, *, is_resumed: bool = False) -> Operation[None]:
     stream = registry.client.inline_streams.get(job["id"]) or MemoryStream()
 
     def report(kind: str, value: object) -> None:
@@ -135,6 +135,7 @@ def _run_attempts(registry: Registry, job: Wire, count: int) -> Operation[None]:
 
     while True:
         attempt = deepcopy(job) | {"state": "active", "retry_count": count, "start_time": job["create_time"]}
+        attempt["resumed"] = is_resumed
         if caller := registry.client.inline_callers.get(job["id"]):
             attempt["caller"] = caller
         steps = registry.client.inline_steps.get(job["id"])
@@ -151,6 +152,7 @@ def _run_attempts(registry: Registry, job: Wire, count: int) -> Operation[None]:
         if steps and "wait_for" in fields and not steps.resumes_at_once(fields["wait_for"]):
             steps.suspended_attempt = count
             return
+        is_resumed = "wait_for" in fields
         if verb == "release":
             yield Sleep(parse_duration(fields.get("delay", "0s")))
         elif verb == "fail" and count < execution.context._retry_limit:

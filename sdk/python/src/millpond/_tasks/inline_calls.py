@@ -29,7 +29,7 @@ def advance_children(client: Client, job: Wire, steps: InlineSteps) -> Operation
                 yield from client.run_inline([(handle.queue, handle.id)])
         stored = yield from handle._stored()
         if stored["state"] in _ENDED:
-            steps.end_child(step, child, stored["state"], client.coder.decode("output", stored.get("output")))
+            steps.end_child(step, child, stored["state"], client.coder.decode_fields(stored, "output").get("output"))
 
 
 def _reopen(client: Client, handle: JobHandle[Any]) -> Operation[None]:

@@ -13,8 +13,6 @@ class Plan(TypedDict):
     undeclared: list[str]
     """The selected queues that the application does not mention."""
     fetch_options: dict[str, Wire]
-    with_metadata: list[str]
-    """The queues whose handlers get every field of a job."""
     batch_sizes: dict[str, int]
     """By queue, the most jobs in one call of its batch handler."""
     concurrency: dict[str, int]

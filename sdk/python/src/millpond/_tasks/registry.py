@@ -11,8 +11,9 @@ from typing import Any, NamedTuple
 
 from .._client import Client
 from .._context import JobContext, current_job
-from .._declarations import TASKS_PER_QUEUE, Declared, QueueDeclaration, declarable
+from .._declarations import TASKS_PER_QUEUE, Declared, QueueDeclaration, declarable, without_idle_declared_options
 from .._errors import TerminalError, UnknownTaskError, invalid_field
+from .._operation import arun, run
 from .._options import ServiceSettings
 from .._queue_task import QueueTask
 from .._records import Wire, read_job, task_name
@@ -171,7 +172,7 @@ class Registry:
     def add_schedule(self, job: PreparedJob[Any], fields: Wire) -> None:
         if job._task is None and job.queue not in self.queue_tasks:
             raise invalid_field("the periodic task", job.queue, "a task with a function, not a stub")
-        schedule: Wire = {"key": job._task or job.queue, "job": job.fields} | fields
+        schedule: Wire = {"key": job._task or job.queue, "job": without_idle_declared_options(job.fields)} | fields
         if self.schedules.setdefault((job.queue, schedule["key"]), schedule) != schedule:
             raise invalid_field("key", schedule["key"], "a different key for each schedule of a queue")
 
@@ -182,13 +183,11 @@ class Registry:
     def plan(self, selected: Sequence[str]) -> Plan:
         """Takes the queues of `--queues`, if any."""
         queues = list(dict.fromkeys(selected)) or self.queues
-        filters = {name: self.fetch_options.get(name, {}) | task._filters for name, task in self.queue_tasks.items()}
         return {
             "queues": queues,
             "default_queues": self.queues,
             "undeclared": sorted({*queues} - {*self.queues, *self.client.queue_options}),
-            "fetch_options": self.fetch_options | filters,
-            "with_metadata": [name for name in self.handlers if name not in self.batch_sizes],
+            "fetch_options": {name: self.fetch_fields(name) for name in queues},
             "batch_sizes": self.batch_sizes,
             "concurrency": {name: task._concurrency for name, task in self.queue_tasks.items() if task._concurrency},
             "schedules": [
@@ -197,6 +196,11 @@ class Registry:
             ],
             "declarations": self.declared(queues, also=list(self.client.queue_options)),
         }
+
+    def fetch_fields(self, queue: str) -> Wire:
+        """Returns the filters with which a worker takes the queue's jobs."""
+        task = self.queue_tasks.get(queue)
+        return self.fetch_options.get(queue, {}) | (task._filters if task else {})
 
     def declared(self, worked: Sequence[str], also: Sequence[str] = ()) -> Declared:
         """Returns what a worker of these queues declares. It applies the queues in `also` without working them."""
@@ -270,12 +274,25 @@ def _warn_of_unknown_failure_tasks(by_queue: dict[str, dict[str, Wire]]) -> None
 
 def _call(task: Task[..., Any, Any], job: Wire) -> object:
     args, kwargs = current_job()._arguments(*read_payload(job["data"]))
-    return task.function(*args, **kwargs)
+    return _start(task, args, kwargs)
 
 
 def _call_with_input(task: QueueTask[..., Any, Any], job: Wire) -> object:
     args, _ = current_job()._arguments(task.name, task._arguments_for(job["data"]), {})
-    return task.function(*args)
+    return _start(task, args, {})
+
+
+def _start(task: Task[..., Any, Any], args: list[Any], kwargs: dict[str, Any]) -> object:
+    job = current_job()
+
+    async def after_saving() -> object:
+        await arun(job._save_input())
+        return await task.function(*args, **kwargs)
+
+    if task._is_async and job._saves_input_first:
+        return after_saving()
+    run(job._save_input())
+    return task.function(*args, **kwargs)
 
 
 def _is_same_definition(first: Any, second: Any) -> bool:

@@ -12,8 +12,8 @@ from .._errors import CallTimeoutError, MillpondError, SnoozeError
 from .._http.connection import Connection
 from .._middleware import OutgoingJob, outgoing_job
 from .._operation import Operation, arun, run
-from .._options import parse_duration
-from .._records import JobFailure, Wire
+from .._options import given, parse_duration
+from .._records import JobFailure, Wire, task_name
 from .._send import PreparedJob, with_id
 from .._steps.call import replay_of
 from .._steps.store import InlineSteps
@@ -97,7 +97,7 @@ class TestJob:
         """Returns the attempt's last run."""
         time = datetime.now(UTC).isoformat()
         job: Wire = {"state": "active", "priority": 0, "expire_in": "900s", "retry_count": 0}
-        job |= self._registry.client.queue_defaults | fields
+        job |= self._registry.client.queue_defaults | self._declared_cost(fields) | fields
         job |= dict.fromkeys(("create_time", "start_at", "start_time"), time)
         steps = _TestSteps(self._registry.client.connection, job)
         for name, data in signals.items():
@@ -117,6 +117,14 @@ class TestJob:
             elif "delay" in fields:
                 raise SnoozeError(parse_duration(fields["delay"]), hold=next(iter(holds or ()), None))
             job["has_run_under_lease"] = True
+
+    def _declared_cost(self, job: Wire) -> Wire:
+        """A send leaves a default cost to the server."""
+        client = self._registry.client
+        queue = job["queue"]
+        tasks = (client.task_options | client.task_finder()).get(queue, {})
+        options = client.declaration(queue).get("options", {}) | tasks.get(task_name(job) or "", {})
+        return given(cost=options.get("cost"))
 
     def _run_children(self, steps: "_TestSteps", signals: Wire) -> Operation[bool]:
         """Ends the pending calls, and returns whether there were any."""

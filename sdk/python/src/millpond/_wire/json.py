@@ -4,7 +4,7 @@ import json
 import math
 import re
 
-from .._errors import MillpondError, invalid_field
+from .._errors import InvalidReportError, MillpondError, invalid_field
 
 # The server allows 60 levels, of which a task's payload uses two.
 _DEPTH_MAX = 58
@@ -28,6 +28,18 @@ def copy_json(field: str, value: object, *, repair: bool = False) -> object:
     With `repair`, lone surrogates are replaced instead of refused.
     """
     return _copy(value, [field], repair)
+
+
+def copy_report(field: str, value: object, bytes_max: int, *, may_be_none: bool = True) -> object:
+    """Copies a chunk or progress. A retry would repeat the task's effects, only to report the same value."""
+    try:
+        copy = copy_json(field, value, repair=True)
+        if len(encode(copy)) > bytes_max or (copy is None and not may_be_none):
+            exception = "" if may_be_none else ", other than None"
+            raise invalid_field(field, value, f"JSON of at most {bytes_max} bytes{exception}")
+    except MillpondError as error:
+        raise InvalidReportError(error.code, error.message, field=error.field, value=error.value) from None
+    return copy
 
 
 def _copy(value: object, path: list[object], repair: bool) -> object:

@@ -47,6 +47,7 @@ class Types:
 
     _signals: Mapping[str, object] | None = None
     _is_portable = False
+    _names: Mapping[str, str] = {}
 
     def __init__(
         self,
@@ -93,6 +94,19 @@ class Types:
     def is_plain(self, parameter: str) -> bool:
         """Returns whether parsing an argument always gives the same value."""
         return self._annotations.get(parameter, Any) in _PLAIN
+
+    def name_of(self, parameter: str) -> str:
+        """Returns a description of a parameter's type that is the same in every process."""
+        self._adapter(parameter)
+        return self._names.get(parameter, "")
+
+    def writes_as(self, parameter: str, parsed: object, value: object) -> bool:
+        """Returns whether parsing has left a JSON value as it was."""
+        adapter = self._adapter(parameter)
+        # A model's own serializer can raise anything.
+        with suppress(Exception):
+            return not adapter or adapter.dump_python(parsed, mode="json", warnings=False) == value
+        return False
 
     def signal_type(self, name: str, stated: object = None) -> object:
         if self._signals is not None and name not in self._signals:
@@ -224,6 +238,7 @@ class Types:
                 return None
             adapter: TypeAdapter[Any] = TypeAdapter(hint | None if parameter in self._nullable else hint)
             adapter.rebuild()
+            self._names = {**self._names, parameter: re.sub(" at 0x[0-9a-f]+", "", repr(hint))}
         except (NameError, PydanticUserError) as error:
             reason = str(error).splitlines()[0].partition(". ")[0]
             message = f"{parameter} has the annotation {annotation!r}, which typed=True cannot use: {reason}"

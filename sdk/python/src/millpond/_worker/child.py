@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack
 from typing import Any
 
 from .._clock import now
-from .._context import JobContext, running
+from .._context import JobContext, running, warn_of_lost_reports
 from .._errors import TaskInterrupted, TaskTimeout
 from .._events import EVENTS_OF, Announcement
 from .._integrations import sentry
@@ -245,7 +245,7 @@ class Child:
         self._threads.submit(call, min(len(self._running) + len(self._listening), self._concurrency))
 
     def _new_attempt(self, number: int, job: Wire) -> _Attempt:
-        attempt = _Attempt(self._registry, job, functools.partial(self._report, number))
+        attempt = _Attempt(self._registry, job, functools.partial(self._report, number, job["id"]))
         attempt.context._postpone = self._postponer.refused_input
         attempt.interruptible = Interruptible()
         attempt.number = number
@@ -264,10 +264,12 @@ class Child:
         else:
             self._in_thread(functools.partial(self._run, number, start_by), end)
 
-    def _report(self, number: int, kind: str, value: object) -> Future[None] | None:
+    def _report(self, number: int, job_id: str, kind: str, value: object) -> Future[None] | None:
         if kind == "flush":
             return self._side_channel.request(kind, number)
         if kind != "committing":
+            if number not in self._running:
+                warn_of_lost_reports(job_id, "its task had already ended")
             self._send(kind, number, value)
             return None
         if attempt := self._running.get(number):
@@ -329,7 +331,8 @@ class Child:
             announcement = attempt.announcement(event["name"])
         else:
             coder = self._registry.client.coder.lenient
-            job = JobContext(self._registry.client, coder.decode_job(event["job"]), lambda *_: None)
+            report = functools.partial(self._report, number, event["job"]["id"])
+            job = JobContext(self._registry.client, coder.decode_job(event["job"]), report)
             announcement = Announcement(event["name"], rebuild_event(job, coder.decode_fields(event, "output")))
         end = functools.partial(self._end_event, number)
         if announcement.is_async:

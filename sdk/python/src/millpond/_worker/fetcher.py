@@ -4,6 +4,7 @@ Every fetch has a new number. One whose outcome is unknown is abandoned, so that
 """
 
 import functools
+import math
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -12,8 +13,9 @@ from .._declarations import Declarations
 from .._errors import MillpondError
 from .._http.connection import JOBS_PER_REQUEST, TRY_TIMEOUT, is_worker_outage, retry_pause
 from .._operation import arun
-from .._options import duration
+from .._options import duration, parse_duration
 from .._records import Wire
+from .._tasks.execution import FETCH_FIELDS
 from .leases import GRACE, Lease, Leases, take_batch
 from .link import Link
 from .pool import Pool
@@ -34,6 +36,8 @@ class Fetcher:
         pool: Pool,
         watcher: Watcher,
         wake: Callable[[], None],
+        *,
+        asks_for_limit_delay: bool,
     ) -> None:
         self.sources: list[Source] = []
         self.fetched_count = 0
@@ -45,6 +49,7 @@ class Fetcher:
         self._pool = pool
         self._watcher = watcher
         self._wake = wake
+        self._fields = FETCH_FIELDS | ({"include_limit_delay": True} if asks_for_limit_delay else {})
         self._reserved = 0
         self._number = 0
         self._abandoned: list[int] = []
@@ -87,11 +92,9 @@ class Fetcher:
         return source.concurrency - self._leases.count_running(source.name)
 
     async def _fetch(self, source: Source, count: int, completed: list[Lease]) -> None:
-        body: Wire = source.filters | {"max_jobs": count * source.batch_size, "grace": duration(GRACE)}
+        body: Wire = source.filters | self._fields | {"max_jobs": count * source.batch_size, "grace": duration(GRACE)}
         if completed:
             body["complete"] = [lease.entry for lease in completed]
-        if source.needs_metadata:
-            body["include_metadata"] = True
         timeout = TRY_TIMEOUT
         if self._link.has_watches:
             self._number += 1
@@ -116,6 +119,8 @@ class Fetcher:
             self.has_fetched = True
             self.fetched_count += len(jobs)
             source.is_ready |= len(jobs) == body["max_jobs"]
+            delay = response.get("limit_delay")
+            source.admits_at = math.inf if delay is None else now() + parse_duration(delay)
             source.least_timeout = min(_LATENCY_FACTOR * (now() - sent_at), _TIMEOUT_MAX)
             self._leases.finish(completed, response.get("completed_ids", []))
             leases = self._leases.add(jobs, sent_at)

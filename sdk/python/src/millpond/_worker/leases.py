@@ -108,6 +108,8 @@ class Leases:
         self.held: dict[tuple[str, str, str], Lease] = {}
         self.stopping: list[Lease] = []
         """Leases that have ended before their task or their last report. The server starts nothing in their place."""
+        self.outlasted: dict[int, Lease] = {}
+        """By slot, those that were settled while their task could still work. Their clean-up waits for it."""
         self.completions: defaultdict[str, deque[Lease]] = defaultdict(deque)
         """By queue, those that can go with its next fetch."""
         self.on_substitute: Callable[[Lease], None] = lambda _: None
@@ -160,6 +162,14 @@ class Leases:
             on_noted()
 
         self._link.spawn(flush())
+
+    def note_outlasting_task(self, number: int, lease: Lease) -> None:
+        self.outlasted[number] = lease
+        self._wake()
+
+    def note_task_end(self, number: int) -> None:
+        if self.outlasted.pop(number, None):
+            self._wake()
 
     def count_running(self, queue: str) -> int:
         running = [*(lease for lease in self.held.values() if lease.is_open), *self.stopping]

@@ -95,6 +95,8 @@ class Process(asyncio.Protocol):
         """For each task that got an exception, when the others are stopped too. That is never, while it is contained."""
         self._stuck: set[int] = set()
         """The tasks that are still blocked, although their jobs are settled."""
+        self._outlasting: set[int] = set()
+        """Those, and the timed-out jobs of a batch handler's call that goes on."""
         self._stalled_since = math.inf
         self._kill_at = math.inf
         self._exited_at = math.inf
@@ -267,6 +269,7 @@ class Process(asyncio.Protocol):
             match decode(line):
                 case ["ended", number, has_listeners, *_] if number not in self.slots:
                     self._stuck.discard(number)
+                    self._note_task_end(number)
                     if has_listeners:
                         self._send("event", number, None)
                 case ["ended", number, has_listeners, *settlement]:
@@ -347,7 +350,7 @@ class Process(asyncio.Protocol):
         if not all(self.slots[each].verdict for each in numbers):
             overdue = [each for each in numbers if now() >= self.slots[each].raise_at]
             for each in overdue:
-                self._settle(each, self.slots.pop(each))
+                self._settle_before_end(each)
             return self._send("settled", overdue)
         self.is_retired = True
         self._child.send_signal(interrupt_signal())
@@ -397,10 +400,21 @@ class Process(asyncio.Protocol):
             self.interrupt("another task in its process timed out, and could not be stopped", CLEAN_UP_WAIT)
         elif self._has_bystanders:
             for number in [number for number in self.slots if self._evict_at.get(number) == math.inf]:
-                slot = self.slots.pop(number)
-                if not slot.has_ended:
+                if self.slots[number].has_ended:
+                    self._settle(number, self.slots.pop(number))
+                else:
                     self._stuck.add(number)
-                self._settle(number, slot)
+                    self._settle_before_end(number)
+
+    def _settle_before_end(self, number: int) -> None:
+        slot = self.slots.pop(number)
+        self._outlasting.add(number)
+        self._leases.note_outlasting_task(number, slot.lease)
+        self._settle(number, slot)
+
+    def _note_task_end(self, number: int) -> None:
+        self._outlasting.discard(number)
+        self._leases.note_task_end(number)
 
     def _on_exit(self, status: int) -> None:
         how = describe_exit(status)
@@ -415,6 +429,8 @@ class Process(asyncio.Protocol):
             self.kill()
         for number in list(self._listening):
             self._end_listening(number)
+        for number in list(self._outlasting):
+            self._note_task_end(number)
         for number, slot in self.slots.items():
             if has_crashed and slot.has_started and not slot.verdict and slot.lease.is_open:
                 if len(running) == 1:

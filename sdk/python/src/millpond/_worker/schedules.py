@@ -4,6 +4,7 @@ During a rolling deploy, two releases declare different schedules. So each sched
 others remove or take it over only after that worker has gone.
 """
 
+import functools
 from contextlib import suppress
 
 from .._clock import now
@@ -124,4 +125,5 @@ class Schedules:
 
     def _post(self, name: Name, verb: str, body: Wire | None = None) -> Operation[object]:
         queue, key = name
-        return self._server.request("POST", f"/jobQueues/{queue}:{verb}", body or {"key": key}, idempotent=True)
+        post = functools.partial(self._server.request, "POST", f"/jobQueues/{queue}:{verb}", idempotent=True)
+        return self._server.newer_fields.send(body or {"key": key}, post)

@@ -54,7 +54,15 @@ class Supervisor:
         self._leases = Leases(self._link, self._wake)
         self._pool = Pool(settings, self._link, self._leases, relay, self._wake)
         self._watcher = Watcher(self._link, self._leases, settings.processes * settings.concurrency, self._wake)
-        self._fetcher = Fetcher(self._declarations, self._link, self._leases, self._pool, self._watcher, self._wake)
+        self._fetcher = Fetcher(
+            self._declarations,
+            self._link,
+            self._leases,
+            self._pool,
+            self._watcher,
+            self._wake,
+            asks_for_limit_delay=settings.drain and settings.max_time is not None,
+        )
         self._is_awake = False
         self._is_running = True
         self._interrupt_at: float | None = None
@@ -160,9 +168,8 @@ class Supervisor:
             queue = yield from self._server.request("GET", f"/jobQueues/{name}")
             source = Source(
                 name,
-                plan["fetch_options"].get(name, {}),
+                plan["fetch_options"][name],
                 lease_length(queue["spec"]),
-                needs_metadata=name in plan["with_metadata"],
                 concurrency=plan["concurrency"].get(name),
                 batch_size=plan["batch_sizes"].get(name, 1),
             )
@@ -287,8 +294,12 @@ class Supervisor:
         ):
             return
         if self._drained_count == fetcher.fetched_count:
-            logger.info("no job can start now; any that wait for a time, a retry or a limit stay queued")
-            return self._stop_itself()
+            admits_at = min(source.admits_at for source in fetcher.sources)
+            if admits_at >= self._stop_at:
+                logger.info("no job can start now; any that wait for a time, a retry or a limit stay queued")
+                return self._stop_itself()
+            if now() < admits_at:
+                return
         # The last tasks may have enqueued jobs, or released those of a flow.
         self._drained_count = fetcher.fetched_count
         for source in fetcher.sources:

@@ -54,7 +54,7 @@ class Postponer:
             stored = yield from job._client.connection.request("GET", f"/jobQueues/{job.queue}/jobs/{job.id}")
             times = [line["time"] for line in stored.get("logs", []) if line["text"].startswith(wait.log_line)]
             if not times:
-                job.log(log_line)
+                job._log_notice(log_line)
             elif start := stored.get("start_time"):
                 waited = datetime.fromisoformat(start) - datetime.fromisoformat(times[0])
                 if waited >= timedelta(minutes=wait.minutes):

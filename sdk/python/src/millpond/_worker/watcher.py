@@ -1,5 +1,6 @@
 """Waits for jobs without leasing them. One watch covers all queues, and keeps the worker on the server's list."""
 
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -28,7 +29,6 @@ class Source:
     name: str
     filters: Wire
     shortest_lease: float
-    needs_metadata: bool
     concurrency: int | None
     """The most jobs of it that the worker runs at once."""
     batch_size: int
@@ -38,6 +38,8 @@ class Source:
     is_fetching: bool = False
     retry_at: float = 0
     least_timeout: float = 0
+    admits_at: float = math.inf
+    """In a drain with a time limit, when a rate limit may admit one of its ready jobs."""
     failed_fetches: Streak = field(default_factory=Streak)
 
 
@@ -98,7 +100,7 @@ class Watcher:
     def _acknowledgement(self) -> _Acknowledgement:
         stopping: dict[str, set[str]] = {}
         if now() >= self._omits_stopping_until:
-            for lease in self._leases.stopping:
+            for lease in (*self._leases.stopping, *self._leases.outlasted.values()):
                 stopping.setdefault(lease.queue, set()).add(lease.job["id"])
         return _Acknowledgement(self._last_cancellation, stopping)
 

@@ -25,9 +25,9 @@ from django.utils.module_loading import autodiscover_modules
 
 from .._app import Millpond
 from .._attached.roles import settings_for_role
-from .._client import DEFAULT_SCHEMA, Hooks
+from .._client import DEFAULT_SCHEMA, Client, Hooks
 from .._context import cancellable, current_job
-from .._declarations import declarable
+from .._declarations import declarable, is_declarable_name, with_declared_options
 from .._errors import JobSuspended, MillpondError, SnoozeError, TerminalError, UnknownTaskError, chosen_outcome
 from .._operation import run
 from .._options import Duration, ScheduleOptions, given, schedule_fields
@@ -51,6 +51,7 @@ from ._api import (
 from ._results import find_task, task_error, task_result, update
 from ._signals import announce_end, announce_failure
 from ._task import MillpondTask, defined_tasks, options_of, rules_of
+from ._transaction import AtomicBlock
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -131,7 +132,9 @@ class MillpondBackend(BaseTaskBackend):
         )
 
         def send() -> None:
-            sender = Sender(self.app._client, connection)
+            sender = Sender(self.app._client).after(lambda _: True, f"a job of {task.module_path}")
+            if connection is None or not sender.transaction:
+                sender = Sender(self.app._client, connection)
             [handle] = run(sender.store([job]))
             update(result, id=handle.id, enqueued_at=timezone.now())
             signals.task_enqueued.send(type(self), task_result=result)
@@ -171,9 +174,12 @@ class MillpondBackend(BaseTaskBackend):
         raise refusals[0] if refusals else TaskResultDoesNotExist(result_id)
 
     def prepare(self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> PreparedJob[R]:
-        """Returns a job without sending it, for the `send_batch`, `enqueue_all` or `flow` of `app`."""
+        """Returns a job without sending it, for the `send_batch`, `enqueue_all` or `flow` of `app`.
+
+        Inside `atomic()`, these then wait for the commit as `enqueue` does, unless a handle is read before it.
+        """
         self.validate_task(task)
-        return self._prepare(task, args, kwargs)
+        return dataclasses.replace(self._prepare(task, args, kwargs), _follows_transaction=True)
 
     def periodic(
         self,
@@ -205,8 +211,19 @@ class MillpondBackend(BaseTaskBackend):
         default = connections[DEFAULT_DB_ALIAS]
         return default if default.vendor == "postgresql" and not self._names_a_store() else None
 
+    def _open_transaction(self) -> AtomicBlock | None:
+        shared = self._shared_connection()
+        # A test server on SQLite cannot read Django's database.
+        is_read = not Client.test_server or Client.test_server.schema is not None
+        if shared is not None and shared.in_atomic_block and is_read:
+            block = AtomicBlock(shared, self._warn_inside_atomic, has_store=True)
+        elif self.options.get("enqueue_on_commit") and connections[DEFAULT_DB_ALIAS].in_atomic_block:
+            block = AtomicBlock(connections[DEFAULT_DB_ALIAS], self._warn_inside_atomic, has_store=False)
+        else:
+            return None
+        return block if block.can_commit else None
+
     def _warn_inside_atomic(self, subject: str) -> None:
-        """Unlike a task, these jobs do not wait for the commit, because callers can use their handles before it."""
         shared = self._shared_connection()
         if shared is not None and shared.in_atomic_block:
             remedy = f'pass connection=connections["{shared.alias}"]'
@@ -241,6 +258,7 @@ class MillpondBackend(BaseTaskBackend):
             app._registry.rule_finders[queue] = lambda path: rules_of(find_task(path), self.options)
         app._client.task_finder = self._declared_tasks
         app._client.on_immediate_send = self._warn_inside_atomic
+        app._client.find_transaction = self._open_transaction
         app._client.hooks = _hooks.setdefault(self.alias, app._client.hooks)
         # Django's API promises no retries, so tasks that were written for it need not be safe to repeat.
         app._client.queue_defaults["retry_limit"] = 0
@@ -266,10 +284,20 @@ class MillpondBackend(BaseTaskBackend):
             start_at = timezone.make_aware(start_at)
         is_declared = defined_tasks.get(task.module_path, task).queue_name == task.queue_name
         cost_max = self.app._client.cost_max(task.queue_name)
-        options = rules.cost.added_to(self._job_options(task), payload, cost_max, is_declared=is_declared)
-        fields = options | given(priority=int(task.priority), start_at=start_at) | {"data": payload}
+        own = self._job_options(task)
+        options = rules.cost.added_to(own, payload, cost_max, is_declared=is_declared)
+        options = options | given(priority=int(task.priority), start_at=start_at)
+        declared = {*own, "priority", *rules.cost.declared_names(own)} if self._is_declared(task) else set()
+        fields = with_declared_options(options, declared - getattr(task, "given_options", set())) | {"data": payload}
+        self.app._client.note_task(task.queue_name, task.module_path)
         self.app._client.shared_keys.note_job(task.queue_name, task.module_path, fields.get("dedup_key"))
         return PreparedJob(task.queue_name, fields, types if types.serves_handles else None, task.module_path)
+
+    def _is_declared(self, task: Task[..., Any]) -> bool:
+        """Returns whether a worker of this backend declares the task in the job's queue."""
+        defined = defined_tasks.get(task.module_path)
+        is_same = defined is not None and (defined.backend, defined.queue_name) == (self.alias, task.queue_name)
+        return is_same and is_declarable_name(task.module_path) and not self.app._client.is_inline
 
     def _job_options(self, task: Task[..., Any]) -> Wire:
         fields, rule_options = options_of(task)
@@ -298,6 +326,7 @@ class MillpondBackend(BaseTaskBackend):
         try:
             context = [TaskContext(task_result=result)] if task.takes_context else []
             args, kwargs = current_job()._arguments(task.module_path, result.args, result.kwargs)
+            run(current_job()._save_input())
             with _Savepoints() if self.options.get("inline") else nullcontext():
                 try:
                     value = task.func(*context, *args, **kwargs)

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar, Unpack, cast
 
 from .._errors import invalid_field
-from .._options import ServiceSettings, overridden, to_wire
+from .._options import ServiceSettings, given, given_names, overridden, to_wire
 from .._tasks.rules import TaskOptions, TaskRules, take_rule_options
 from ._api import Task, normalize_json, require_backport
 
@@ -43,6 +43,8 @@ class MillpondTask(Task):  # type: ignore[type-arg]
 
     job_options: dict[str, Any] = dataclasses.field(compare=False)
     rule_options: dict[str, Any] = dataclasses.field(compare=False)
+    given_options: frozenset[str] = dataclasses.field(compare=False)
+    """The names of those that come from `using`."""
 
     def __init__(self, **options: Any) -> None:
         # Old versions of the backport pass this, and they can be installed beside `django.tasks`.
@@ -54,6 +56,7 @@ class MillpondTask(Task):  # type: ignore[type-arg]
         object.__setattr__(self, "rule_options", fields.pop("rule_options", {}) | take_rule_options(options))
         job_options = _job_options(options, fields.get("queue_name", "default"))
         object.__setattr__(self, "job_options", fields.pop("job_options", {}) | job_options)
+        object.__setattr__(self, "given_options", fields.pop("given_options", frozenset()))
         Task.__init__(self, **fields)
         if is_new:
             # Refuses a bad option at the definition.
@@ -67,7 +70,8 @@ class MillpondTask(Task):  # type: ignore[type-arg]
     def using(self, **options: Any) -> MillpondTask:
         standard = {name: options.pop(name, None) for name in ("priority", "queue_name", "run_after", "backend")}
         task = cast(MillpondTask, Task.using(self, **standard))
-        return dataclasses.replace(task, job_options=overridden(self.job_options, options))
+        names = self.given_options | given_names(options | given(priority=standard["priority"]))
+        return dataclasses.replace(task, job_options=overridden(self.job_options, options), given_options=names)
 
 
 def options_of(task: Task[..., Any]) -> tuple[dict[str, Any], dict[str, Any]]:
