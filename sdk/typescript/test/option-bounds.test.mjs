@@ -127,9 +127,11 @@ const PATHS = {
 test('every option of HTTP and SQL has a row', async () => {
   const names = new Set(Object.keys(BOUNDS).map(wireName))
   const { components } = await (await fetch(`${server.url}/openapi.json`)).json()
-  assert.deepEqual(names, new Set(Object.keys(components.schemas.JobSendInput.properties.jobs.items.properties)))
+  const fields = Object.keys(components.schemas.JobSendInput.properties.jobs.items.properties)
+  // The SDK sets these two itself.
+  assert.deepEqual(new Set([...names, 'declared_options', 'send_id']), new Set(fields))
   const { rows } = await db.query('select millpond.job_fields() as fields')
-  assert.deepEqual(names, new Set(['data', ...rows[0].fields]))
+  assert.deepEqual(new Set([...names, 'declared_options']), new Set(['data', ...rows[0].fields]))
 })
 
 for (const [name, { accepted, refused, needs, clampedBySdk }] of Object.entries(BOUNDS)) {
