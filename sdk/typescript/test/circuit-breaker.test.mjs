@@ -205,13 +205,15 @@ describe('errors that mean an outage', { concurrency: true }, () => {
     'with outageOn, different errors of its class open the breaker, and a timeout does not',
     { timeout },
     async (t) => {
-      const options = { outageOn: [ProviderDown], retryLimit: 0, timeoutMs: 500, concurrency: 2 }
+      const options = { outageOn: [ProviderDown], retryLimit: 0, concurrency: 2 }
       const { app, task } = newTask(t, options, (message, { signal }) =>
         message ? Promise.reject(new AggregateError([new ProviderDown()], message)) : once(signal, 'abort')
       )
       await app.work()
       for (const [messages, state] of [[[null, null]], [['refused', 'overloaded'], 'open']]) {
-        const jobs = await app.enqueueAll(messages.map((message) => task.prepare(message)))
+        const jobs = await app.enqueueAll(
+          messages.map((message) => task.prepare(message, { expireInMs: message ? undefined : 1000 }))
+        )
         for (const job of jobs) await assert.rejects(job.result(), { code: 'job_failed' })
         assert.equal((await breakerOf(task))?.state, state)
       }

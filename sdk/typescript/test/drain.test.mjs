@@ -389,7 +389,7 @@ describe('rate limits', { concurrency: true }, () => {
       const app = newApp(t)
       const task = app.task(name.replace(/\W/g, '-'), declare(app), () => {})
       const group = { id: 'tenant' }
-      const handles = await app.enqueueAll([0, 0, 60_000].map((delayMs) => task.prepare(null, { group, delayMs })))
+      const handles = await app.enqueueAll([0, 0, 300_000].map((delayMs) => task.prepare(null, { group, delayMs })))
       await app.work({ drain: true, maxMs })
       assert.deepEqual(await Promise.all(handles.map(stateOf)), ['completed 0', 'completed 0', 'created 0'])
     })
@@ -413,7 +413,7 @@ describe('rate limits', { concurrency: true }, () => {
 
   for (const [name, change] of Object.entries({
     cancelled: (handle) => handle.cancel(),
-    held: (_, queue) => queue.hold({ delayMs: 60_000 })
+    held: (_, queue) => queue.hold({ delayMs: 300_000 })
   })) {
     test(`a drain stops waiting for a rate limit once its job is ${name}`, async (t) => {
       t.after(() => app.close({ timeoutMs: 0 }))

@@ -95,7 +95,8 @@ async function withholds({ queue }) {
 
 for (const [name, options, abort] of [
   ['cancelled', {}, (handle) => handle.cancel()],
-  ['timed out', { expireInMs: 1000 }, () => {}]
+  ['timed out by its job', { expireInMs: 1000 }, () => {}],
+  ['timed out by its worker', { timeoutMs: 100 }, () => {}]
 ]) {
   test(`a failure task waits for a handler that was ${name}`, async (t) => {
     const app = newApp(t)
@@ -135,4 +136,11 @@ test("a caller's compensation waits for the child that its timeout has aborted",
   await app.registry.session.steps.wake(trip.name, handle.id, { name: 'book' })
   await handle.result()
   assert.deepEqual(order, ['started', 'held', 'released'])
+})
+
+test("a server without timed_out stores the failure of a worker's timeout", async (t) => {
+  const { app } = await proxiedApp(t, { lacks: 'timed_out' })
+  const task = app.task(newName(), { ...ONCE, timeoutMs: 10 }, (_, { signal }) => once(signal, 'abort'))
+  await work(app)
+  await assert.rejects((await task.enqueue()).result(), /timed out after 10 ms/)
 })

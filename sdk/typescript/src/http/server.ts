@@ -23,6 +23,7 @@ export type Feature =
   | 'sql_options'
   | 'step_order'
   | 'stopping'
+  | 'timed_out'
   | 'trace_context'
 
 export class Server {

@@ -264,8 +264,10 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     this.#deadline = startedAt + timeoutMs
     this.#timeOut = () => {
       const error = this.#kind.timeoutError(timeoutMs)
-      const failure = this.#kind.failure(error)
       const due = rest.filter(({ job }) => this.owner.timeoutMs(job) <= timeoutMs)
+      // The server holds clean-up back for the handlers that the watch lists, but knows only the job's own timeout.
+      const hasTimedOut = this.#kind.abortsOn === 'cancellation' && due.some(({ job }) => timeoutMs < job.expireInMs)
+      const failure = { ...this.#kind.failure(error), hasTimedOut }
       const hasTimeLeft = (lease: Lease<J>) => this.owner.timeoutMs(lease.job) > timeoutMs
       if (!this.#held().some(hasTimeLeft)) return this.#end(() => failure, error)
       for (const lease of due) this.#early.set(lease, this.#failEarly(lease, failure, error))

@@ -61,7 +61,7 @@ export class LeaseRequests {
   /** Sends a settlement, and repeats it through an outage unless its report may be the cause. */
   async settle(
     verb: Verb,
-    { output, outputError, delayMs, waitFor, resumeAfterMs, stepFailure, outage, keepsNull }: Settlement,
+    { output, outputError, delayMs, waitFor, resumeAfterMs, stepFailure, outage, hasTimedOut, keepsNull }: Settlement,
     report?: Report
   ) {
     const { session, queue, loop } = this.#owner
@@ -75,6 +75,7 @@ export class LeaseRequests {
       output: sendsNull ? undefined : output,
       null_output: sendsNull || undefined,
       outage: verb === 'fail' && server.supports('outage') ? outage : undefined,
+      timed_out: (hasTimedOut && server.supports('timed_out')) || undefined,
       output_error: outputError,
       delay,
       wait_for: waitFor,

@@ -279,7 +279,7 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
 
   /** Sends a settlement, with the last report if possible. Returns what listeners are to see, if it was stored. */
   async #store(settlement: Settlement): Promise<Settlement | undefined> {
-    const { verb, output, stepFailure } = settlement
+    const { verb, output } = settlement
     if (verb === 'none' || verb === 'refused') return undefined
     try {
       // JSON would turn it into null, which counts as no output.
@@ -294,20 +294,24 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
       // Unlike a refusal of the output, this can pass, as when a key service is down.
       if (verb === 'complete' && error instanceof CodecError)
         return this.#store({ verb: 'fail', output: storedError(error), reason: error })
-      if (settlement.keepsNull && this.#owner.session.connection.server.noteRefusal('null_output', error))
-        return this.#store({ ...settlement, keepsNull: false })
-      if (settlement.outage !== undefined && noteOutageRefusal(this.#owner, error))
-        return this.#store({ ...settlement, outage: undefined })
-      // An older server cannot record the reason, and the completion matters more.
-      if (settlement.outputError && hasCode(error, 'unknown_field')) return this.#store({ verb })
-      if (settlement.resumeAfterMs && hasCode(error, 'unknown_field'))
-        return this.#store({ ...settlement, resumeAfterMs: undefined })
-      if (stepFailure?.numbers.length && hasCode(error, 'unknown_field'))
-        return this.#store({ ...settlement, stepFailure: { ...stepFailure, numbers: [] } })
+      const older = hasCode(error, 'unknown_field') && this.#forOlderServer(settlement, error)
+      if (older) return this.#store(older)
       if (!isUnstorable(error) || output === undefined || settlement.isLastResort) throw error
       const stored = await this.#store(this.#replaceRefused(settlement, error, this.#owner))
       return stored?.verb === verb ? settlement : stored
     }
+  }
+
+  /** Returns a settlement without the field that the server may have refused. The settlement matters more. */
+  #forOlderServer(settlement: Settlement, refusal: unknown): Settlement | undefined {
+    const { server } = this.#owner.session.connection
+    const { verb, keepsNull, hasTimedOut, outage, outputError, resumeAfterMs, stepFailure } = settlement
+    if (keepsNull && server.noteRefusal('null_output', refusal)) return { ...settlement, keepsNull: false }
+    if (hasTimedOut && server.noteRefusal('timed_out', refusal)) return { ...settlement, hasTimedOut: false }
+    if (outage !== undefined && noteOutageRefusal(this.#owner, refusal)) return { ...settlement, outage: undefined }
+    if (outputError) return { verb }
+    if (resumeAfterMs) return { ...settlement, resumeAfterMs: undefined }
+    return stepFailure?.numbers.length ? { ...settlement, stepFailure: { ...stepFailure, numbers: [] } } : undefined
   }
 
   /** The server also refuses a settlement that it has, and one whose job a transaction has completed or still locks. */

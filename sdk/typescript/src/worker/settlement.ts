@@ -63,6 +63,8 @@ export interface Settlement {
   committed?: boolean
   /** For `fail`: whether it counts for the circuit breaker. Default: the server decides. */
   outage?: boolean | undefined
+  /** For `fail` and `terminal`: whether a timeout that the server does not know has aborted the handler. */
+  hasTimedOut?: boolean
   /** For `complete`: whether the output is a `null` that readers must get, instead of no output. */
   keepsNull?: boolean
   /** For `complete`: why there is no output. */
