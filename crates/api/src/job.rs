@@ -267,6 +267,11 @@ const NULL_OUTPUT: Field = optional(
 const OWN_DELAY: Field = optional("delay", Duration(0, CENTURY), "This job's delay.");
 const ABORT: Field =
     optional("abort", Boolean, "Aborts the handler despite a fence, because the caller is not its worker.");
+const TIMED_OUT: Field = optional(
+    "timed_out",
+    Boolean,
+    "The worker's own timeout ended the attempt, so its handler may still run.",
+);
 const SHARED_OUTPUT: Field =
     optional("output", OUTPUT, "The output of jobs that have none of their own: any JSON of up to 1 MiB.");
 
@@ -309,7 +314,8 @@ pub const FAIL: Shape = Object(&[&[
         List(
             &Object(&[
                 TARGET,
-                &[OWN_OUTPUT, OWN_DELAY, ABORT, FAILED_STEP, FAILED_STEPS, limit::OUTAGE, LAST_REPORT],
+                &[OWN_OUTPUT, OWN_DELAY, ABORT, TIMED_OUT, FAILED_STEP, FAILED_STEPS],
+                &[limit::OUTAGE, LAST_REPORT],
             ]),
             1,
             JOBS_MAX,

@@ -82,7 +82,7 @@ impl Error {
             Error::Refused(problem) => problem.retryable,
             Error::Unanswered { .. } | Error::Unreachable { .. } => true,
             // The statuses from 520 are Cloudflare's for an origin that is down.
-            Error::Unexpected { status, .. } => matches!(status, 429 | 502..=504 | 520..=524 | 530),
+            Error::Unexpected { status, .. } => matches!(status, 429 | 502..=504 | 520..=530),
         }
     }
 

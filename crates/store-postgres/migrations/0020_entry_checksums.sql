@@ -1,4 +1,5 @@
--- No table changes, but an earlier version cannot read a job entry that has a checksum.
+-- Adds `declared_options`, `null_output` and `confirmed` to the functions. No table changes, but an earlier version cannot read
+-- a job entry that has a checksum.
 
 -- Generated from sql/functions/now_millis.sql
 -- Rounds down, as the server does, so that the time of a send is never in the future.
@@ -261,6 +262,39 @@ end $$;
 comment on function complete(text, bigint, jsonb, jsonb) is
 'Ends a lease because the work is done, together with what this transaction writes: both are committed, or neither. Raises MP010 if the lease is not held any more, so that the writes are rolled back; under repeatable read and serializable 40001 if it was lost after the snapshot was taken. While this transaction is open its lease is not taken away, even after its end; the server does not wait for it.
 The queue has to be allowed ahead by allow_sql_settle. options: environment; confirmed; delivery (of a group''s lease).';
+-- End of generated text.
+
+-- Generated from sql/functions/fail.sql
+create or replace function fail(message_id text, lease_generation bigint, output jsonb default null, options jsonb default '{}') returns void
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+begin
+    perform check_options(options, array['confirmed', 'delivery', 'environment', 'retry_after']);
+    perform settle(message_id, lease_generation, 2::smallint, output, option_millis(options, 'retry_after', 0, 604800), options);
+end $$;
+comment on function fail(text, bigint, jsonb, jsonb) is
+'Ends a lease because the work failed, together with what this transaction writes. The message is tried again after the queue''s backoff, or after option retry_after (seconds, or an interval), or is dead if that was its last attempt. Raises as complete does.';
+-- End of generated text.
+
+-- Generated from sql/functions/fail_job.sql
+create or replace function fail_job(queue text, id uuid, output jsonb default null, options jsonb default '{}') returns boolean
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+begin
+    perform check_options(options, array['confirmed', 'delay', 'environment', 'lease_generation', 'retry_count', 'terminal']);
+    return settle_job(queue, id, case when option_boolean(options, 'terminal') then 'fail_terminal' else 'fail' end, output, options);
+end $$;
+comment on function fail_job(text, uuid, jsonb, jsonb) is
+'Fails an active job when this transaction commits. It is retried if it has retries left, after option delay if that is given, unless option terminal is true. Otherwise as complete_job.';
+-- End of generated text.
+
+-- Generated from sql/functions/delete_job.sql
+create or replace function delete_job(queue text, id uuid, options jsonb default '{}') returns boolean
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+begin
+    perform check_options(options, array['confirmed', 'environment', 'lease_generation', 'retry_count']);
+    return settle_job(queue, id, 'delete', null, options);
+end $$;
+comment on function delete_job(text, uuid, jsonb) is
+'Deletes an active job when this transaction commits. Its result and options are those of complete_job, except null_output.';
 -- End of generated text.
 
 -- Generated from sql/functions/schema_version.sql

@@ -284,6 +284,19 @@ fn a_skipped_occurrence_is_listed_and_logged() {
 }
 
 #[test]
+fn the_clean_up_of_a_failed_job_logs_the_fifo_key_that_it_frees() {
+    let (_directory, server) =
+        server(&["--policy", "key_strict_fifo", "--set", "retry_limit=0", "--set", "delete_after=1s"]);
+    let charge = send(&server, &["--singleton-key", "order-7"]);
+    server.json_one("job-fail", &[QUEUE, &fetch(&server, &[])]);
+    eventually("the failed job is deleted", || server.json("job-list", &[QUEUE]).is_empty());
+    server.signal(libc::SIGTERM);
+    let log = server.ended().1;
+    let warning = log.lines().find(|line| line.contains("later jobs of its FIFO key run")).expect(&log);
+    assert!(warning.contains("order-7") && warning.contains(&charge), "{warning}");
+}
+
+#[test]
 fn stats_shows_counts_and_percentiles() {
     let (_directory, server) = server(&[]);
     send(&server, &[]);

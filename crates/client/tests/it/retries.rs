@@ -119,7 +119,7 @@ fn page(status: u16, headers: &'static str) -> Line {
 
 #[tokio::test]
 async fn cloudflares_errors_are_retried_only_if_a_repeat_is_safe() {
-    for status in 520..=524 {
+    for status in 520..=530 {
         let server = Scripted::start(vec![page(status, ""), sent(), page(status, "")]).await;
         send(&server.client).await.expect("it is sent");
         let error = server.client.jobs().fail("q", &[JobTarget::new("a")]).await.expect_err("not retried");

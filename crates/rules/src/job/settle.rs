@@ -124,6 +124,7 @@ impl Transaction<'_> {
             job.edit().null_output = true;
         }
         job.outage = target.outage;
+        job.has_timed_out = target.timed_out;
         if target.failed_step.is_some() || !target.failed_steps.is_empty() {
             job = self.supersede_steps(&job, action, target)?;
         }

@@ -60,13 +60,23 @@ pub(crate) struct Job {
     pub(crate) failed_step: Option<Box<str>>,
     /// Whether that failure means an outage, if its worker has said so. It is not stored.
     pub(crate) outage: Option<bool>,
+    /// Whether its worker has failed the attempt after a timeout of its own. It is not stored.
+    pub(crate) has_timed_out: bool,
     /// Whether it has just been leased to continue an attempt. It is not stored.
     pub(crate) is_resumed: bool,
 }
 
 impl Job {
     pub(super) fn new(queue: &Arc<JobQueueRow>, row: Arc<JobRow>, delivery: DeliveryRow) -> Self {
-        Self { queue: Arc::clone(queue), row, delivery, failed_step: None, outage: None, is_resumed: false }
+        Self {
+            queue: Arc::clone(queue),
+            row,
+            delivery,
+            failed_step: None,
+            outage: None,
+            has_timed_out: false,
+            is_resumed: false,
+        }
     }
 
     /// Returns the job of a delivery, or `None` if it is a plain message.

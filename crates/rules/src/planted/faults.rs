@@ -360,8 +360,10 @@ impl PlantedFault {
     ];
 
     /// The faults that appear only in the simulation of calls. They are not in [`Self::ALL`].
-    pub const CALLS: [Self; 5] = [
+    pub const CALLS: [Self; 7] = [
         Self::CancellationNotPassedOn,
+        Self::CleanUpBesideHandler,
+        Self::SharedChildCancelled,
         Self::ChildCreatedTwice,
         Self::ChildEndMissed,
         Self::FailureNotSent,

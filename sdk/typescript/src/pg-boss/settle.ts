@@ -107,7 +107,7 @@ export async function settleInTransaction(
     lease_generation: leaseOf(job)?.job.leaseGeneration ?? job.lease_generation
   }))
   // A heartbeat confirms a lease for a snapshot from before the queue allowed settlement from SQL.
-  const confirms = verb === 'complete' && (await supports(session, db, 'sql_options'))
+  const confirms = verb !== 'touch' && verb !== 'cancel' && (await supports(session, db, 'sql_options'))
   const renew = async (job: JobReference): Promise<boolean> => {
     const lease = leaseOf(job)
     if (lease || !confirms) return (await lease?.confirm()) ?? false

@@ -267,6 +267,7 @@ export interface components {
                     progress?: unknown;
                 } | null;
                 retry_count?: number | null;
+                timed_out?: boolean | null;
             }[];
             output?: unknown;
             terminal?: boolean | null;

@@ -374,13 +374,17 @@ test('the profile of another database starts an attached server on PostgreSQL', 
   assert.ok(await boss.send('q'))
 })
 
-test("a queue's first complete() succeeds under repeatable read", async (t) => {
-  const boss = await start(t)
-  const id = await boss.send('q')
-  await boss.fetch('q')
-  const { affected } = await transaction('commit', async (db) => {
-    await db.executeSql('set transaction isolation level repeatable read; select 1')
-    return boss.complete('q', id, { n: 1 }, { db })
+for (const [verb, state] of [['complete', 'completed'], ['fail', 'retry'], ['deleteJob']]) {
+  test(`a queue's first ${verb}() succeeds under repeatable read`, async (t) => {
+    const boss = await start(t)
+    const id = await boss.send('q')
+    await boss.fetch('q')
+    const { affected } = await transaction('commit', async (db) => {
+      await db.executeSql('set transaction isolation level repeatable read; select 1')
+      return state ? boss[verb]('q', id, { n: 1 }, { db }) : boss.deleteJob('q', id, { db })
+    })
+    assert.equal(affected, 1)
+    if (state) assert.deepEqual((await jobIn(boss, 'q', id, state)).output, { n: 1 })
+    else assert.equal(await boss.getJobById('q', id), null)
   })
-  assert.deepEqual([affected, (await jobIn(boss, 'q', id, 'completed')).output], [1, { n: 1 }])
-})
+}

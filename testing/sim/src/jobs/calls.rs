@@ -3,11 +3,13 @@
 //! One client repeats each request until it gets a response, so a commit holds at most one request beside the server's
 //! background work. `endings.rs` finds how jobs ended in a commit, and `model.rs` derives each call's outcomes from that.
 
+mod clean_up;
 mod endings;
 mod failures;
 mod handlers;
 mod model;
 mod operators;
+mod sharing;
 mod starts;
 mod stored;
 
@@ -79,13 +81,15 @@ pub(crate) struct World {
     /// The requests of calls so far, any of which can arrive again.
     uploads: Vec<JobCommand>,
     model: model::Model,
+    process: clean_up::Process,
+    senders: sharing::Senders,
 }
 
 impl Simulation for World {
     fn new(mut driver: Driver) -> Self {
         let random = Random::new(driver.streams.workload.bits(), "calls");
-        let (stored, request, command, uploads, model) = Default::default();
-        Self { driver, random, stored, request, command, uploads, model }
+        let (stored, request, command, uploads, model, process, senders) = Default::default();
+        Self { driver, random, stored, request, command, uploads, model, process, senders }
     }
 
     fn driver(&mut self) -> &mut Driver {
@@ -98,10 +102,11 @@ impl Simulation for World {
         self.limit_memory();
         [DEAD, ENDS, FAILURES].into_iter().chain(QUEUES).try_for_each(|name| self.create_queue(name))?;
         for _ in 0..ROUNDS {
+            self.watch()?;
             match self.random.below(40) {
                 0..26 => self.work(),
                 26..28 => self.repeat_upload(),
-                28..38 => self.operate(),
+                28..38 => self.operate().and_then(|()| self.fetch_clean_up()),
                 _ => self.rest(),
             }?;
         }
@@ -119,6 +124,8 @@ impl Simulation for World {
         let endings = endings::find(&commit)?;
         failures::check(&commit, &endings, &mut self.driver)?;
         self.model.check_commit(&commit, &endings, &mut self.driver)?;
+        self.process.check_commit(&commit, &endings, &mut self.driver)?;
+        self.senders.check_commit(&commit, &endings, &mut self.driver)?;
         stored::check_steps(&commit)?;
         self.stored = after;
         Ok(())
@@ -131,6 +138,7 @@ impl Simulation for World {
     fn reopened(&mut self, is_lost: impl Fn(Ticket) -> bool) -> Verdict {
         self.limit_memory();
         self.repeat_if_lost(is_lost);
+        self.process.forget();
         if self.stored.has_due_chore() {
             self.driver.note("interrupted background work");
         }

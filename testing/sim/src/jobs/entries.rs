@@ -33,14 +33,16 @@ pub(super) fn lane(job: &Job) -> Option<String> {
         _ if matches!(job.aside(), Some(Aside::Cost(_))) => return None,
         Policy::Singleton | Policy::Stately => job.key(),
         _ if job.is_fair || job.row.needs_current_worker() || job.row.behind || job.aside().is_some() => "",
+        _ if job.row.waits_for_key => "",
         _ => group.map(|_| "")?,
     };
     let (id, tier) = group.map_or(("", ""), |group| (&group.id, group.tier.as_deref().unwrap_or_default()));
     let failed = if job.row.needs_current_worker() { "/failed" } else { "" };
     let resumed = if job.row.resumption == Some(Resumption::Apart) { "/resumed" } else { "" };
     let behind = if job.row.behind { "/behind" } else { "" };
+    let waits = if job.row.waits_for_key { "/waits" } else { "" };
     Some(format!(
-        "lane/{key}\u{1}{id}\u{1}{tier}\u{1}{}{failed}{resumed}{behind}\u{1}",
+        "lane/{key}\u{1}{id}\u{1}{tier}\u{1}{}{failed}{resumed}{behind}{waits}\u{1}",
         job.delivery.priority
     ))
 }
@@ -83,11 +85,14 @@ fn classes(job: &Job) -> Vec<String> {
     let holds = policy == Policy::Exclusive && state <= JobState::Active
         || policy == Policy::KeyStrictFifo && job.holds_key();
     let window = job.row.throttled_at.filter(|_| state != JobState::Cancelled);
+    // A child that needs its own result waits without a place, but never runs without one.
+    let has_place = !job.row.waits_for_key || state == JobState::Active;
+    let task = job.row.throttled_task.as_ref().map(|task| format!(":{task}")).unwrap_or_default();
     let classes = [
-        by_state.then(|| state.word().to_owned()),
+        (by_state && has_place).then(|| state.word().to_owned()),
         job.keeps_key().then(|| "active".to_owned()),
-        holds.then(|| "holder".to_owned()),
-        window.map(|at| at.as_millis().to_string()),
+        (holds && has_place).then(|| "holder".to_owned()),
+        window.map(|at| format!("{}{task}", at.as_millis())),
     ];
     classes.into_iter().flatten().collect()
 }
@@ -131,6 +136,9 @@ impl Expected {
         if job.row.debounced && state != JobState::Cancelled {
             let kind = if state <= JobState::Active { "debounce" } else { "debounced" };
             self.index(ordered(job, format_args!("{kind}/{}\u{1}", job.key())), job)?;
+        }
+        if job.row.unblocked_at.is_some() && state.is_queued() {
+            self.index(ordered(job, format_args!("unblocked/{}\u{1}", job.key())), job)?;
         }
         if job.row.report_bytes > 0 {
             let report = stored.entries.get(&*ordered(job, "report/"));

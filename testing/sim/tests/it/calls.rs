@@ -12,12 +12,14 @@ const EVENTS: &[&str] = &[
     "cancellations sent",
     "cancelled subtrees",
     "children sent again",
+    "children that wait for the empty key",
     "deleted children",
     "deleted queues",
     "existing children",
     "expired children",
     "expiries sent",
     "failures sent",
+    "fetches beside an aborted handler",
     "interrupted background work",
     "kept outcomes",
     "listed calls",
@@ -26,6 +28,8 @@ const EVENTS: &[&str] = &[
     "refused calls",
     "repeated requests",
     "retried children",
+    "shared children",
+    "started failure handlers",
     "superseded children",
 ];
 

@@ -424,6 +424,8 @@ pub struct JobTarget {
     pub null_output: bool,
     /// Whether a failure means an outage. Default: the circuit breaker compares its error with those of other jobs.
     pub outage: Option<bool>,
+    /// Whether a timeout of the worker's own caused a failure, so that the handler may still be running.
+    pub timed_out: bool,
     /// When the job runs again after a failure or a release, instead of after its retry delay or at once.
     pub delay: Option<Span>,
     /// The numbers of the sleeps and waits for which a released job is suspended, until one of them ends.

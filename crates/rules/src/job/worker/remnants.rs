@@ -218,7 +218,7 @@ impl Transaction<'_> {
     pub(in crate::job) fn note_if_timed_out(&mut self, job: &Job) {
         let deadline = job.delivery.leased_at.plus(job.row.settings.expire_in.duration());
         if job.state() == JobState::Active
-            && self.now.plus(TIMER_LEAD) >= deadline
+            && (job.has_timed_out || self.now.plus(TIMER_LEAD) >= deadline)
             && let Some(worker) = self.core.jobs.holders.worker_of(job.delivery.sequence)
         {
             self.tally(job.queue.queue, Tally::TimedOut(worker.clone(), job.row.id));

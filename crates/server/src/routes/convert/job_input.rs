@@ -320,6 +320,7 @@ pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
         if matches!(action, Fail | FailTerminal) {
             target.failed_step = job.get("failed_step").number();
             target.outage = job.get("outage").boolean();
+            target.timed_out = job.get("timed_out").flag();
         }
         if action == Release {
             target.resume_after = span(job.get("resume_after"));

@@ -44,7 +44,7 @@ pub(super) const DESTRUCTIVE: &[Call] = &[
     bulk("jobBatches.retry", "", &[FailedJobs]).with("page_token", "{}"),
     bulk("jobQueues.purge", "states", &[QueuedJobs]).with("", r#"{"states": ["created", "retry"]}"#),
     bulk("jobQueues.redrive", "data source_queue created_before ids", &[DeadJobs])
-        .with("destination limit keep_blocked validate_only", r#"{"limit": 100000}"#),
+        .with("destination limit keep_blocked reset_options validate_only", r#"{"limit": 100000}"#),
     bulk("failures.delete", FAILURES, &[FailedJobs, DeadJobs, DeadMessages]),
     bulk("failures.retry", FAILURES, &[FailedJobs, DeadJobs, DeadMessages]),
     bulk("deadLetters.replay", DIED, &[DeadMessages]),

@@ -485,3 +485,75 @@ async fn why_suggests_it_while_different_jobs_fail_alike() {
     complete(&jobs, &jobs.next_job().await).await;
     assert!(!suggests().await);
 }
+
+/// Fails a job as a worker that classifies its errors, and returns whether that was refunded.
+async fn fail_as(jobs: &Jobs, job: &Value, outage: bool) -> bool {
+    let target = fenced(job, json!({ "output": { "message": job["id"] }, "outage": outage }));
+    let failed = jobs.call("fail", json!({ "jobs": [target] })).await.ok();
+    failed["refunded_ids"] == json!([job["id"]])
+}
+
+#[tokio::test]
+async fn no_job_fails_in_a_reported_outage_although_every_second_job_returns_early() {
+    let jobs = Jobs::with(task(true)).await;
+    let (mut calls, mut has_opened) = (0, false);
+    for second in 0..400 {
+        if second < 60 {
+            send(&jobs, second..second + 1, json!({})).await;
+        }
+        for job in lease(&jobs, 8).await {
+            let returns_early = job["data"].as_u64().expect("a number") % 2 == 0;
+            if returns_early || second >= 300 {
+                complete(&jobs, &job).await;
+            } else {
+                calls += 1;
+                assert!(fail_as(&jobs, &job, true).await, "after {second} s");
+            }
+        }
+        has_opened |= states(&jobs).await == json!([[null, "open"]]);
+        jobs.pass(1).await;
+    }
+    assert_eq!(pick(&jobs.status().await, "completed_count failed_count"), json!([60, 0]));
+    assert!(has_opened && calls < 150, "{calls} calls");
+}
+
+#[tokio::test]
+async fn a_reported_outage_of_one_job_backs_off_and_uses_retries_after_max_open() {
+    let jobs = Jobs::with(json!({ "retry_limit": 1, "circuit_breaker": { "max_open": "60s" } })).await;
+    jobs.send(json!({})).await;
+    let mut refunds = Vec::new();
+    for _ in 0..100 {
+        for job in lease(&jobs, 1).await {
+            refunds.push(fail_as(&jobs, &job, true).await);
+        }
+        jobs.pass(1).await;
+    }
+    assert_eq!(refunds, [[true; 7].as_slice(), &[false; 2]].concat());
+    assert_eq!(jobs.status().await["failed_count"], 1);
+}
+
+#[tokio::test]
+async fn errors_that_are_no_outage_never_open_it_and_use_retries_while_it_is_open() {
+    let jobs = guarded(json!({ "retry_limit": 1 })).await;
+    send(&jobs, 0..10, json!({})).await;
+    for _ in 0..2 {
+        for job in lease(&jobs, 10).await {
+            let step = json!({ "name": "sync", "error": "not found", "final": true, "exhausted": true, "outage": false });
+            assert_eq!(jobs.store_step(&job, step).await["step"]["final"], true);
+            assert!(!fail_as(&jobs, &job, false).await);
+        }
+    }
+    assert_eq!((states(&jobs).await, jobs.status().await["failed_count"].take()), (json!([]), json!(10)));
+
+    let jobs = opened(json!({}), 4).await;
+    assert!(!fail_as(&jobs, &probe(&jobs).await, false).await);
+    assert_eq!(lease(&jobs, 10).await.len(), 1, "such a probe says nothing, so the next starts at once");
+}
+
+#[tokio::test]
+async fn a_reported_outage_uses_no_try_of_a_step() {
+    let jobs = Jobs::with(task(true)).await;
+    let step = json!({ "name": "sync", "error": "down", "final": true, "exhausted": true, "outage": true });
+    let stored = jobs.store_step(&jobs.started_job().await, step).await;
+    assert_eq!(pick(&stored["step"], "state tries_refunded"), json!(["pending", 1]));
+}

@@ -300,3 +300,24 @@ async fn an_output_that_cannot_be_kept_is_an_error_of_the_call_and_not_of_the_ch
         assert_eq!(error.contains("limit 16777216"), count == 16, "{error}");
     }
 }
+
+#[tokio::test]
+async fn an_explicit_null_is_marked_wherever_a_result_is_returned() {
+    let jobs = Jobs::with(json!({})).await;
+    let parent = jobs.started_job().await;
+    jobs.await_call(&parent, children(1)).await;
+    let child = jobs.next_job().await;
+    let both = fenced(&child, json!({ "output": 1, "null_output": true }));
+    assert_refused(&jobs.call("complete", json!({ "jobs": [both] })).await, "null_output");
+    jobs.end_run("complete", &child, json!({ "null_output": true })).await;
+    let mut events =
+        jobs.follow(json!([{ "queue": "q", "id": child["id"] }]), "0s").await[0]["events"].take();
+    for shown in [
+        jobs.get(&child["id"]).await,
+        jobs.outcomes(&parent).await[0].take(),
+        jobs.first_step(&parent).await["result"].take(),
+        events[0].take(),
+    ] {
+        assert_eq!((shown.get("output"), &shown["null_output"]), (None, &json!(true)), "{shown}");
+    }
+}

@@ -1,6 +1,7 @@
 //! Every way in which a job can end, against everything that depends on a job.
 
 mod calls;
+mod clean_up;
 mod viewers;
 
 use serde_json::{Value, json};

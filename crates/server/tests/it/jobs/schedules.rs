@@ -30,9 +30,6 @@ async fn a_daily_schedule_fires_once_on_days_that_change_the_clocks() {
             for _ in 0..2 * 50 {
                 jobs.pass(1_800).await;
             }
-            // RFC 5545 has no occurrence at a time that does not exist, whereas cron runs an hour later.
-            let exists = |time: &&str| expression.contains('*') || !time.starts_with("2024-03-31");
-            let expected: Vec<_> = expected.into_iter().filter(exists).collect();
             assert_eq!(field(&jobs.all("q").await, "create_time"), json!(expected), "{expression}");
             jobs.call("unschedule", json!({})).await.ok();
             jobs.call("purge", json!({ "states": ["created"] })).await.ok();

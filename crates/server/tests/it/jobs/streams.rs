@@ -232,3 +232,17 @@ async fn chunks_need_a_number_and_count_towards_the_quota_until_their_job_is_del
     assert!(jobs.settle("delete", &job["id"]).await);
     jobs.send(json!({ "data": 1 })).await;
 }
+
+#[tokio::test]
+async fn a_worker_can_discard_the_chunks_of_a_failed_try() {
+    let jobs = Jobs::with(json!({})).await;
+    let job = jobs.started_job().await;
+    let mut viewer = Viewer::of(&job["id"]);
+    let discard = json!({ "step": { "name": "primary" }, "discard": true });
+    jobs.emit(&job, 1, json!([discard, in_step("kept", "build", 1), in_step("half", "primary", 1)])).await;
+    assert_eq!(viewer.text(&jobs).await, json!(["kept", "half"]));
+    jobs.emit(&job, 2, json!([in_step("more", "primary", 1), discard, { "data": "fallback" }])).await;
+    assert_eq!(viewer.text(&jobs).await, json!(["kept", "fallback"]));
+    let report = fenced(&job, json!({ "number": 3, "chunks": [{ "discard": true }] }));
+    assert_refused(&jobs.call("report", report).await, "discard");
+}

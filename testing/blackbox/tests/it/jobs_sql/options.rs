@@ -28,6 +28,10 @@ fn every_option_of_the_http_api_is_in_sql() {
     let job = &schemas["JobSendInput"]["properties"]["jobs"]["items"];
     for (view, input) in [("jobs", job), ("job_queues", &schemas["JobQueueInput"])] {
         for field in input["properties"].as_object().expect("it has fields").keys() {
+            // A transaction is never repeated, and `declared_options` has its own test.
+            if matches!(&**field, "declared_options" | "send_id") {
+                continue;
+            }
             let column = COLUMNS.iter().find(|(own, _)| own == field).map_or(&**field, |(_, column)| column);
             world.sql.run(&format!("select {column} from millpond.{view}"));
             assert!(view != "jobs" || accepted.contains(field), "send_job does not accept {field}");
@@ -197,4 +201,36 @@ fn a_completion_from_sql_releases_a_final_job() {
         (member["id"].as_str().expect("an ID"), json!({"lease_generation": member["lease_generation"]}));
     world.sql.run(&format!("select millpond.complete_job('q', '{id}', null, '{fence}')"));
     assert_eq!(world.fetch("q")["batch_counts"]["completed"], 1);
+}
+
+#[test]
+fn a_retry_updates_each_option_that_sql_marks_as_declared_and_no_other() {
+    let mut world = World::new();
+    for queue in ["a", "b"] {
+        world.create(queue, &json!({}));
+    }
+    let options = |number: u64, queue: &str| {
+        let span = format!("{}s", 100 + number);
+        json!({
+            "priority": number, "retry_delay": span, "retry_backoff": number == 1, "retry_delay_max": span, "expire_in": span,
+            "retention": span, "delete_after": span, "heartbeat": span, "dead_letter": queue, "on_complete": queue,
+            "retry_factor_permille": 1_000 + number, "rerun_lost": number == 1, "on_failure": queue, "on_failure_task": queue,
+            "cost": number,
+        })
+    };
+    let (sent, today) = (options(1, "a"), options(2, "b"));
+    world.post("jobs:declare", &json!({"mode": "apply", "queues": [{"queue": "q", "options": today}]}));
+    let names = sent.as_object().expect("an object").keys();
+    for declared in names.clone() {
+        let mut job = sent.clone();
+        job["declared_options"] = json!([declared]);
+        let id = world.sql.value(&format!("select millpond.send_job('q', '1', '{job}')"));
+        world.post("jobQueues/q:fail", &json!({"jobs": [{"id": id}], "terminal": true}));
+        world.post("jobQueues/q:retry", &json!({"jobs": [{"id": id}]}));
+        let shown = world.job("q", &id);
+        for name in names.clone() {
+            let expected = if name == declared { &today } else { &sent };
+            assert_eq!(shown[name], expected[name], "{name}, with {declared} declared");
+        }
+    }
 }

@@ -43,7 +43,7 @@ pub(super) fn draw_job(random: &mut Random) -> (Box<str>, NewJob) {
         3..9 if queue == QUEUES[0] => job.debounce_delay = Some(Span::ZERO),
         _ => {}
     }
-    let needs_key = queue == QUEUES[1] && random.chance(750) || job.throttle.or(job.debounce_delay).is_some();
+    let needs_key = queue == QUEUES[1] && random.chance(500) || job.throttle.or(job.debounce_delay).is_some();
     job.key = needs_key.then(|| random.one_of(&["k", "k", "k", "l", "m"]).into());
     job.group = random.chance(200).then(JobGroup::default);
     job.group.iter_mut().for_each(|group| group.id = random.one_of(&["g", "h"]).into());
@@ -137,14 +137,20 @@ impl World {
         let ready = self.stored.originals().filter(|job| job.is_ready());
         let queues: Vec<Box<str>> = ready.map(|job| job.name().0).collect();
         let Some(queue) = self.random.pick(&queues) else { return self.send_root() };
+        if self.fetch_from(queue)? { Ok(()) } else { self.operate() }
+    }
+
+    /// Returns whether it got a job.
+    pub(super) fn fetch_from(&mut self, queue: &str) -> Result<bool, Breach> {
         let replays_failures = self.random.chance(900);
         let mut fetch = Fetch::default();
         fetch.max_jobs = self.random.size(1, 3);
         fetch.replays_failures = replays_failures;
-        let outcome = self.send(Command::Job(JobCommand::Fetch(queue.clone(), fetch)))?;
+        fetch.worker = Some(self.process.next_request());
+        let outcome = self.send(Command::Job(JobCommand::Fetch(queue.into(), fetch)))?;
         let misread = outcome.jobs().iter().find(|job| job.row.step_count() > 0 && !replays_failures);
         demand!(misread.is_none(), "an older worker got {misread:?}");
-        if outcome.jobs().is_empty() { self.operate() } else { Ok(()) }
+        Ok(!outcome.jobs().is_empty())
     }
 
     fn upload(&mut self, job: &Job, mut new: NewCall, started: u32) -> Verdict {

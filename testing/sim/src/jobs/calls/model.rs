@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_rules::id::Sequence;
-use millpond_rules::job::{ChildRow, ChildState, JobAction, StepState};
+use millpond_rules::job::{ChildRow, ChildState, StepState};
 
 use super::endings::{End, Ending, Fate};
 use super::starts::Upload;
@@ -161,11 +161,7 @@ impl Model {
             }
         }
         for Ending { job, .. } in endings.iter().filter(|ending| ending.is(ChildState::Cancelled)) {
-            let was = commit.before.jobs.get(&job.order());
-            if !(was.is_some_and(|job| job.row.stopping)
-                || commit.requests(JobAction::Cancel, job)
-                || commit.requests(JobAction::Stop, job))
-            {
+            if commit.cancels_with_call(job) {
                 demand!(orphans.contains(&job.name()), "a job is cancelled without a cause: {job:?}");
                 demand!(
                     !job.row.debounced && !needed.contains(&job.name()),
@@ -222,6 +218,7 @@ impl Model {
                 // Once its own call is deleted, nothing shows that it was to be cancelled.
                 demand!(
                     self.debounced.contains(name)
+                        || stored.find(&child.job.0, child.job.1).is_some_and(Job::is_shared)
                         || self.shared.contains(name) && (is_wanted || !in_use.contains(id)),
                     "a child has outlived its call: {child:?}"
                 );

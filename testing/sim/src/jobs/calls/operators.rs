@@ -34,7 +34,7 @@ impl World {
 
     pub(super) fn send_root(&mut self) -> Verdict {
         let (queue, job) = draw_job(&mut self.random);
-        self.perform(JobCommand::Send(queue, vec![job]))
+        self.send_job(queue, job)
     }
 
     pub(super) fn operate(&mut self) -> Verdict {
@@ -42,6 +42,8 @@ impl World {
             let name = self.random.one_of(&[QUEUES[0], QUEUES[1], DEAD]);
             self.driver.note("deleted queues");
             self.send(delete_queue(name, true))?;
+            // The process has yet to watch the new queue.
+            self.process.forget();
             return self.create_queue(name);
         }
         let needs_parent = self.random.chance(400);
@@ -58,7 +60,10 @@ impl World {
         child.filter(|_| self.random.chance(300)).map_or(Ok(()), |child| self.operate_on(&child))
     }
 
-    fn operate_on(&mut self, job: &Job) -> Verdict {
+    pub(super) fn operate_on(&mut self, job: &Job) -> Verdict {
+        if job.row.called_by().is_some() && job.is_unfinished() && self.random.chance(150) {
+            return self.send_duplicate(job);
+        }
         let (queue, id) = job.name();
         let action = match (self.random.below(16), job.state()) {
             (0, _) => return self.purge(&queue, vec![id]),

@@ -118,12 +118,19 @@ impl<'a> Upload<'a> {
             self.commit.find(&name).ok_or_else(|| Breach(format!("a call awaits no job: {outcome:?}")))?;
         if outcome.existing {
             demand!(job.can_conflict(), "a call awaits a job that has no key: {job:?}");
+            let new = &self.sent_at(index).1;
+            let has_key = new.id.is_some() || new.key.is_some() || new.dedup_key.is_some();
+            let has_same_input = Some(job.data()) == new.data.as_deref().map(str::as_bytes);
+            demand!(has_key || has_same_input, "a call awaits {job:?} in the place of {new:?}");
             driver.note("existing children");
         } else if before.jobs.contains_key(&job.order()) {
             demand!(old.is_some() && self.is_child_at(job, index), "a call has taken over {job:?}");
             driver.note(if job.row.sent_as.is_some() { "awaited heirs" } else { "retried children" });
         } else {
             self.check_created(index, job)?;
+            if job.row.waits_for_key {
+                driver.note("children that wait for the empty key");
+            }
             old.map_or(Ok(()), |old| self.check_gone(index, old))?;
             driver.note(if old.is_some() { "children sent again" } else { "children" });
         }
@@ -186,7 +193,8 @@ impl<'a> Upload<'a> {
             let holder = ancestors.iter().filter(|job| job.queue == child.queue).find(|job| {
                 let takes_turns = job.policy == Policy::KeyStrictFifo
                     || job.policy == Policy::Singleton && job.row.key.is_some()
-                    || job.row.debounced && child.row.behind;
+                    || job.row.debounced && child.row.behind
+                    || child.row.waits_for_key;
                 job.row.id == child.row.id || takes_turns && job.row.key == child.row.key
             });
             demand!(holder.is_none(), "a deadlock: {holder:?} waits for {child:?}");

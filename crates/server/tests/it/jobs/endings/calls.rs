@@ -18,6 +18,8 @@ async fn a_call_and_on_failure_hear_of_every_end_of_a_child() {
         let id = jobs.await_call(&parent, json!({ "jobs": [child, child] })).await;
         jobs.begin(way).await;
         jobs.end(way, &id).await;
+        jobs.pass(1).await;
+        jobs.still_runs(json!([])).await;
 
         let outcomes = jobs.outcomes(&parent).await;
         assert_eq!(pick(&outcomes[0], "id state existing"), json!([id, call, null]), "{way:?}");

@@ -1,0 +1,134 @@
+//! Jobs that do the work of others which a key, a policy or a throttle has refused.
+
+use serde_json::{Value, json};
+
+use super::steps::pick;
+use super::{Jobs, field};
+
+/// Returns a server whose queue `q` has this policy, and which has the queue `parents`.
+async fn with_policy(policy: &str) -> Jobs {
+    let jobs = Jobs::with(json!({ "policy": policy, "retry_limit": 0 })).await;
+    jobs.create("parents", json!({ "retry_limit": 0 })).await;
+    jobs
+}
+
+/// Suspends a new job of `parents` for a call of one child in `q`. Returns the parent and the ID of the job that it awaits.
+async fn call(jobs: &Jobs, mut child: Value) -> (Value, Value) {
+    jobs.call_on("parents", "send", json!({ "jobs": [{}] })).await.ok();
+    let parent = jobs.take("parents").await;
+    child["queue"] = json!("q");
+    let id = jobs.await_call(&parent, json!({ "jobs": [child] })).await;
+    (parent, id)
+}
+
+#[tokio::test]
+async fn a_child_runs_on_after_any_send_was_refused_in_its_favour() {
+    let id = "019b5780-7c00-7000-8000-000000000001";
+    let keyed = json!({ "singleton_key": "k" });
+    for (policy, job, way) in [
+        ("standard", json!({ "dedup_key": "k" }), "send"),
+        ("standard", json!({ "id": id }), "send"),
+        ("standard", json!({ "singleton_key": "k", "throttle": "1h" }), "send"),
+        ("exclusive", keyed.clone(), "send"),
+        ("exclusive", keyed.clone(), "batch"),
+        ("exclusive", keyed.clone(), "schedule"),
+        ("standard", keyed.clone(), "upsert"),
+        ("exclusive", keyed.clone(), "call"),
+    ] {
+        let jobs = with_policy(policy).await;
+        let (parent, child) = call(&jobs, job.clone()).await;
+        let mut cancelled = vec![json!({ "id": parent["id"] })];
+        match way {
+            "send" => assert_eq!(jobs.try_send(job.clone()).await["existing_id"], child),
+            "batch" => {
+                let member = json!({ "queue": "q", "singleton_key": "k" });
+                jobs.batch(json!({ "final_job": { "queue": "parents" }, "jobs": [member] })).await;
+            }
+            "schedule" => {
+                jobs.call("schedule", json!({ "expression": "* * * * *", "job": job })).await.ok();
+                jobs.pass(60).await;
+            }
+            "upsert" => _ = jobs.call("update", json!({ "singleton_key": "k", "upsert": true })).await.ok(),
+            _ => cancelled.push(json!({ "id": call(&jobs, job.clone()).await.0["id"] })),
+        }
+        let jobs = jobs.restart(0).await;
+        jobs.call_on("parents", "cancel", json!({ "jobs": cancelled })).await.ok();
+        jobs.pass(0).await;
+        let expected = if way == "call" { "cancelled" } else { "created" };
+        assert_eq!(jobs.get(&child).await["state"], expected, "{way} of {job}");
+    }
+}
+
+#[tokio::test]
+async fn a_call_shares_a_job_without_a_key_only_for_the_same_input_or_a_throttle() {
+    for policy in ["exclusive", "short", "stately"] {
+        let jobs = with_policy(policy).await;
+        let north = jobs.send(json!({ "data": "north" })).await;
+        assert_eq!(call(&jobs, json!({ "data": "north" })).await.1, north, "{policy}");
+        let (parent, south) = call(&jobs, json!({ "data": "south" })).await;
+        assert_ne!(south, north, "{policy}");
+
+        let jobs = jobs.restart(0).await;
+        let first = jobs.next_job().await;
+        assert_eq!(first["data"], "north", "{policy}");
+        if policy != "short" {
+            assert_eq!(jobs.fetch().await, json!([]), "{policy} runs one at a time");
+        }
+        jobs.end_run("complete", &first, json!({ "output": "for north" })).await;
+        assert_eq!(jobs.finish_next("complete", "for south").await["id"], south, "{policy}");
+        assert_eq!(pick(&jobs.outcomes(&parent).await[0], "output existing"), json!(["for south", null]));
+    }
+    let jobs = with_policy("standard").await;
+    let throttled = jobs.send(json!({ "data": "north", "throttle": "1h" })).await;
+    assert_eq!(call(&jobs, json!({ "data": "south", "throttle": "1h" })).await.1, throttled);
+}
+
+#[tokio::test]
+async fn a_child_keeps_its_own_input_when_it_is_retried_or_released_beside_another_job() {
+    let jobs = with_policy("exclusive").await;
+    let (parent, child) = call(&jobs, json!({ "data": "south" })).await;
+    jobs.finish_next("fail", "no").await;
+    jobs.send(json!({ "data": "north" })).await;
+    let target = json!({ "jobs": [{ "id": parent["id"] }] });
+    jobs.call_on("parents", "fail", target.clone()).await.ok();
+    jobs.call_on("parents", "retry", target).await.ok();
+    let again = json!({ "jobs": [{ "queue": "q", "data": "south" }] });
+    assert_eq!(jobs.await_call(&jobs.take("parents").await, again).await, child);
+    assert_eq!(jobs.finish_next("complete", 0).await["data"], "north");
+    assert_eq!(jobs.next_job().await["id"], child);
+
+    let jobs = with_policy("stately").await;
+    let in_retry = jobs.send(json!({ "data": "west", "retry_limit": 1, "retry_delay": "1h" })).await;
+    assert_eq!(jobs.finish_next("fail", "no").await["id"], in_retry);
+    let (_, child) = call(&jobs, json!({ "data": "south" })).await;
+    let running = jobs.next_job().await;
+    jobs.send(json!({ "data": "north" })).await;
+    jobs.end_run("release", &running, json!({})).await;
+    assert_eq!(jobs.next_job().await["id"], child);
+}
+
+#[tokio::test]
+async fn a_job_cannot_call_another_that_would_wait_for_its_empty_key() {
+    let jobs = with_policy("exclusive").await;
+    let parent = jobs.started_job().await;
+    let refused = jobs.start_call(&parent, json!({ "jobs": [{ "queue": "q", "data": 1 }] })).await.ok();
+    assert_eq!(refused["outcome"], "refused");
+    assert_eq!(field(&jobs.all("q").await, "id"), json!([parent["id"]]));
+}
+
+#[tokio::test]
+async fn each_task_of_a_standard_queue_has_its_own_throttle() {
+    let throttled = |task: &str| json!({ "data": { "task": task }, "throttle": "1d" });
+    for (policy, has_own) in [("standard", true), ("singleton", false)] {
+        let jobs = Jobs::with(json!({ "policy": policy })).await;
+        let first = jobs.send(throttled("a")).await;
+        assert_eq!(jobs.try_send(throttled("b")).await["existing_id"], first, "without tasks");
+        jobs.apply(json!({ "tasks": { "a": {}, "b": {} } })).await;
+        let second = jobs.try_send(throttled("b")).await;
+        assert_eq!(second["created"], has_own, "{policy}");
+        let jobs = jobs.restart(0).await;
+        assert_eq!(jobs.try_send(throttled("a")).await["existing_id"], first, "{policy}");
+        let holder = if has_own { &second["id"] } else { &first };
+        assert_eq!(jobs.try_send(throttled("b")).await["existing_id"], *holder, "{policy}");
+    }
+}
