@@ -361,3 +361,15 @@ def test_the_attributes_of_an_error_pass_the_codec_and_every_reader_decodes_them
     seen += [failure(handle), handle.get().output, list(handle.events())[-1].error]
     assert [(error["doc"], error["code"], "other" in error) for error in seen] == [(SECRET, "E1", False)] * 6
     assert SECRET.encode() not in sent
+
+
+def test_the_attributes_of_the_nested_errors_that_typescript_stores_are_decoded():
+    coder = Millpond(codec=Scrambler())._client.coder
+
+    def error(value):
+        inner = {"message": "inner", "doc": value}
+        return {"message": "outer", "cause": inner, "errors": [inner]}
+
+    stored = error(coder.encode("doc", SECRET))
+    assert coder.decode_job({"output": stored})["output"] == error(SECRET)
+    assert coder.decode_step({"error": stored})["error"] == error(SECRET)

@@ -105,7 +105,7 @@ class Coder:
         for name in names:
             if _is_envelope(fields.get(name)):
                 fields = fields | {name: self.decode(name, fields[name])}
-            elif name == "output" and name in fields:
+            elif name in ("output", "error") and name in fields:
                 fields = fields | {name: self.decode_error(fields[name])}
         return fields
 
@@ -113,7 +113,13 @@ class Coder:
         """Keeps the stored form of an attribute that it cannot decode, because the error matters more."""
         if not self.has_codec or not isinstance(output, dict) or "message" not in output:
             return output
-        return {name: self.lenient.decode(name, value) for name, value in output.items()}
+        decoded = {name: self.lenient.decode(name, value) for name, value in output.items()}
+        # TypeScript also stores the attributes of an error's cause and members.
+        if "cause" in decoded:
+            decoded["cause"] = self.decode_error(decoded["cause"])
+        if isinstance(decoded.get("errors"), list):
+            decoded["errors"] = list(map(self.decode_error, decoded["errors"]))
+        return decoded
 
     def decode_job(self, job: Wire) -> Wire:
         job = self.decode_fields(job, "data", "output")
@@ -125,7 +131,7 @@ class Coder:
     def decode_step(self, step: Wire) -> Wire:
         if step.get("kind") == "call" and step.get("result"):
             return self.decode_fields(step, "replay") | {"result": self.decode_fields(step["result"], "output")}
-        return self.decode_fields(step, "result", "replay")
+        return self.decode_fields(step, "result", "replay", "error")
 
     def read_job(self, job: Wire) -> Job:
         return read_job(self.decode_job(job))
