@@ -169,6 +169,10 @@ BOOKING = """
     async def abook():
         await current_job().astep("hold", asyncio.to_thread, hold)
 
+    @app.queue_task(timeout=1)
+    def hasty(_):
+        hold()
+
     @app.batch_handler("bookings", batch_size=2)
     def book_all(jobs):
         hold()
@@ -177,7 +181,11 @@ BOOKING = """
 
 @pytest.mark.parametrize(
     ("task", "ending"),
-    [*((task, ending) for task in ("book", "abook") for ending in ("cancelled", "timed out")), ("batch", "timed out")],
+    [
+        *((task, ending) for task in ("book", "abook") for ending in ("cancelled", "timed out")),
+        ("batch", "timed out"),
+        ("hasty", "timed out before expire_in"),
+    ],
 )
 def test_a_failure_task_waits_for_the_work_of_its_job(tasks, worker, proxy, watches, task, ending):
     extend_tasks(BOOKING)
@@ -186,7 +194,7 @@ def test_a_failure_task_waits_for_the_work_of_its_job(tasks, worker, proxy, watc
     patch_worker(f"process._BYSTANDER_WAIT = {WAIT}; child.CLEAN_UP_WAIT = process._CANCEL_WAIT = 0.1")
     options = {"retry_limit": 0, "expire_in": 1 if ending == "timed out" else WAIT}
     options |= {"on_failure": "default", "on_failure_task": "tasks.release"}
-    queue = tasks.app.job_queue("bookings" if task == "batch" else "default")
+    queue = tasks.app.job_queue({"batch": "bookings", "hasty": "hasty"}.get(task, "default"))
     # With a neighbour, the process outlasts the timeout.
     tasks.wait.enqueue("neighbour")
     handle = queue.send({"task": f"tasks.{task}", "args": []}, **options)

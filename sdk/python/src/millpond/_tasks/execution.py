@@ -48,7 +48,7 @@ _Outcome: TypeAlias = tuple[object, BaseException | None]
 class Settlement(NamedTuple):
     verb: Literal["complete", "fail", "terminal", "release"]
     fields: Wire
-    """The job's `output`, `delay`, `wait_for`, `failed_steps` and `outage`."""
+    """The job's `output`, `delay`, `wait_for`, `failed_steps`, `outage` and `timed_out`."""
     holds: dict[Hold, float] | None = None
     """The seconds for which the worker first holds each scope."""
 

@@ -58,7 +58,8 @@ class Slot:
         self.timeout_is_outage = timeout_is_outage
 
     def timeout_failure(self, message: str) -> Settlement:
-        return failure("TaskTimeout", message, terminal=not self.retries_timeout).with_outage(self.timeout_is_outage)
+        failed = failure("TaskTimeout", message, terminal=not self.retries_timeout).with_outage(self.timeout_is_outage)
+        return failed._replace(fields=failed.fields | {"timed_out": True})
 
     def note_crash(self, message: str) -> None:
         self.verdict = failure("ProcessDied", message).with_outage(None if self.timeout_is_outage is None else False)

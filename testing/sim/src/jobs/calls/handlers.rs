@@ -1,8 +1,8 @@
 //! The requests of workers. Every run of a job makes the same calls, and uploads their children in pages of any size.
 
 use millpond_rules::job::{
-    CallProgress, ChildQuery, ChildState, Fetch, JobAction, JobGroup, JobId, NewCall, NewJob, NewStep,
-    Policy, Span, StepAction, StepKind, StepState, StepStored, StepView,
+    CallProgress, ChildQuery, ChildState, Fetch, JobAction, JobGroup, JobId, JobState, NewCall, NewJob,
+    NewStep, Policy, Span, StartTime, StepAction, StepKind, StepState, StepStored, StepView,
 };
 use millpond_rules::{Command, JobCommand, JobOutcome, Outcome, Rejection};
 
@@ -43,7 +43,7 @@ pub(super) fn draw_job(random: &mut Random) -> (Box<str>, NewJob) {
         3..9 if queue == QUEUES[0] => job.debounce_delay = Some(Span::ZERO),
         _ => {}
     }
-    let needs_key = queue == QUEUES[1] && random.chance(500) || job.throttle.or(job.debounce_delay).is_some();
+    let needs_key = queue == QUEUES[1] && random.chance(750) || job.throttle.or(job.debounce_delay).is_some();
     job.key = needs_key.then(|| random.one_of(&["k", "k", "k", "l", "m"]).into());
     job.group = random.chance(200).then(JobGroup::default);
     job.group.iter_mut().for_each(|group| group.id = random.one_of(&["g", "h"]).into());
@@ -162,10 +162,21 @@ impl World {
                 child.key.get_or_insert_with(|| "k".into());
             }
         }
-        let shares_empty_key = new.jobs.iter().any(|(queue, child)| {
+        let keyless = new.jobs.iter().find(|(queue, child)| {
             child.key.is_none()
                 && !matches!(self.stored.queues[&**queue].policy, Policy::Singleton | Policy::Standard)
         });
+        let shares_empty_key = keyless.is_some();
+        let is_key_free = |queue: &str| {
+            let mut created = self.stored.originals().filter(|job| job.state() == JobState::Created);
+            !created.any(|job| *job.name().0 == *queue && job.row.key.is_none())
+        };
+        let free = keyless.map(|(queue, _)| queue.clone()).filter(|queue| is_key_free(queue));
+        if let Some(queue) = free.filter(|_| self.random.chance(800)) {
+            let mut rival = NewJob::default();
+            rival.start = Some(StartTime::After(Span::seconds(5)));
+            return self.send_job(queue, rival);
+        }
         let may_deadlock = self.model.ancestors(job, &self.stored).into_iter().any(Job::can_conflict);
         let command = JobCommand::Call(job.name().0, new.into());
         self.uploads.push(command.clone());
