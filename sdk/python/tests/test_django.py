@@ -327,12 +327,15 @@ FOLLOWING = """
 """
 
 
+def run_following(run, request, store, script):
+    if store == "shared":
+        return run(script, request.getfixturevalue("on_postgres"))
+    return run(script, data_dir="data", enqueue_on_commit=True)
+
+
 @pytest.mark.parametrize("store", ["shared", "on commit"])
 def test_prepared_jobs_and_stubs_follow_the_transaction_unless_a_handle_is_read(run, request, store):
-    if store == "shared":
-        output = run(FOLLOWING, request.getfixturevalue("on_postgres"))
-    else:
-        output = run(FOLLOWING, data_dir="data", enqueue_on_commit=True)
+    output = run_following(run, request, store, FOLLOWING)
     before, _, after = output.partition("reading\n")
     assert "at once" not in before
     assert re.findall("(.*) was sent at once", after) == [
@@ -341,6 +344,33 @@ def test_prepared_jobs_and_stubs_follow_the_transaction_unless_a_handle_is_read(
         "a list of jobs",
         "a job of the stub mail",
     ]
+
+
+@pytest.mark.parametrize("store", ["shared", "on commit"])
+def test_an_id_that_is_read_before_the_commit_is_that_of_a_stored_job(run, request, store):
+    script = """
+        app = backend.app
+        app.declare_queue("single", policy="exclusive")
+        mail = app.queue_task("mail", input=int, typed=False)
+        keyed = mail.using(dedup_key="k")
+        senders = [
+            keyed,
+            mail.using(singleton_key="t", throttle=365 * 86400),
+            mail.using(singleton_key="d", debounce_delay=3600),
+            app.queue_task("single", input=int, typed=False),
+        ]
+        for stub in senders:
+            first = stub.enqueue(1)
+            with transaction.atomic():
+                assert stub.enqueue(2).id == first.id
+                assert app.enqueue_all([backend.prepare(add, 0, 0), stub.prepare(3)])[1].id == first.id
+                assert stub.enqueue(4) in {first}
+        with transaction.atomic():
+            unread = keyed.enqueue(5)
+        assert mail.job(unread.id).get().id == keyed.enqueue(6).id
+    """
+    output = run_following(run, request, store, script)
+    assert "a job of the stub mail was sent at once" in output
 
 
 def test_prepared_jobs_commit_with_the_rows_or_roll_them_back(run, on_postgres):

@@ -1,37 +1,44 @@
 """The handle of a job that can wait for a commit."""
 
-from typing import Any, Self, TypeVar
+from typing import Any, ClassVar, Self, TypeVar
 
 from .._handle import JobHandle
 from .deferred import DeferredSend
 
 R_co = TypeVar("R_co", covariant=True)
 
-# Every request goes through the client.
-_READS = ("_client", "created", "reason")
-
 
 class DeferredHandle(JobHandle[R_co]):
-    """Reading more than its `queue` and `id` sends the job at once."""
+    """Reading more than its `queue` sends the job at once.
+
+    That includes `id`, which is another job's after a refusal. Any job can be refused, because its queue can have a policy.
+    """
 
     # Serializers read the other attributes.
     __slots__ = ("_deferred",)
     _deferred: DeferredSend
+    # Every request goes through the client.
+    _reads: ClassVar[tuple[str, ...]] = ("_client", "id", "created", "reason")
 
     def __getattribute__(self, name: str) -> Any:
-        if name in _READS and hasattr(self, "_deferred"):
+        if name in type(self)._reads and hasattr(self, "_deferred"):
             self._deferred.send_early()
         return super().__getattribute__(name)
 
     def __repr__(self) -> str:
         """An error report must not send the job."""
-        return f"JobHandle(queue={self.queue!r}, id={self.id!r})"
+        return f"JobHandle(queue={self.queue!r}, id={self._known_id!r})"
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, JobHandle) and (self.queue, self.id) == (other.queue, other.id)
 
     def __hash__(self) -> int:
         return super().__hash__()
+
+    @property
+    def _known_id(self) -> str:
+        """Sends nothing, so until the send it is the job's own ID."""
+        return str(vars(self)["id"])
 
     def _after(self, deferred: DeferredSend) -> Self:
         self._deferred = deferred
@@ -40,3 +47,10 @@ class DeferredHandle(JobHandle[R_co]):
     def _adopt(self, outcome: JobHandle[Any]) -> None:
         for name in ("id", "created", "reason"):
             object.__setattr__(self, name, getattr(outcome, name))
+
+
+class DeferredFlowHandle(DeferredHandle[R_co]):
+    """A refusal fails the whole flow, so the `id` never changes, and reading it sends nothing."""
+
+    __slots__ = ()
+    _reads = ("_client", "created", "reason")
