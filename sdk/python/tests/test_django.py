@@ -373,6 +373,65 @@ def test_an_id_that_is_read_before_the_commit_is_that_of_a_stored_job(run, reque
     assert "a job of the stub mail was sent at once" in output
 
 
+@pytest.mark.parametrize("store", ["shared", "on commit"])
+def test_a_failed_early_send_is_repeated_at_the_commit_or_the_next_read(run, request, store):
+    script = """
+        import itertools
+        from unittest import mock
+        from millpond import MillpondError
+        from millpond._http.connection import Connection
+        app = backend.app
+        mail = app.queue_task("mail", input=int, typed=False)
+        job = lambda number: backend.prepare(add, number, 0)
+        add.enqueue(0, 0), mail.enqueue(0)
+        count = 2
+        request = Connection.request
+        mock.patch("millpond._sending.batch.JOBS_PER_REQUEST", 1).start()
+
+        def fail(read, at, is_stored):
+            numbers = itertools.count()
+
+            def failing(self, *args, **options):
+                is_due = next(numbers) == at
+                response = (yield from request(self, *args, **options)) if is_stored or not is_due else None
+                if is_due:
+                    raise MillpondError("unreachable", "down")
+                return response
+
+            with mock.patch.object(Connection, "request", failing):
+                pytest.raises(MillpondError, read).match("down")
+
+        for is_read_again, is_stored in itertools.product((False, True), repeat=2):
+            print("reading" * is_read_again, flush=True)
+            with transaction.atomic():
+                flow = app.flow()
+                in_flow = flow.add("only", job(1))
+                flow.enqueue()
+                handles = [in_flow, mail.enqueue(2), mail.using(id=str(uuid.uuid4())).enqueue(3)]
+                for handle in handles:
+                    fail(handle.get, 0, is_stored)
+                batches = [app.send_batch([job(4), job(5)], final=job(6)) for _ in range(2)]
+                for _ in range(3):
+                    batches.append(app.create_batch(final=job(6)))
+                    batches[-1].add([job(4), job(5)])
+                    batches[-1].seal()
+                for batch, at in zip(batches, (0, 1, 1, 2, 3)):
+                    fail(batch.status, at, is_stored)
+                if is_read_again:
+                    assert [each.created for each in handles[1:]] == [True, True]
+                    assert [each.skipped_count for each in batches] == [0] * 5
+            assert [each.get().state for each in handles] == ["created"] * 3
+            assert [(each.status().state, each.status().counts.total) for each in batches] == [("running", 2)] * 5
+            count += 18
+            states = [job.state for queue in ("default", "mail") for job in app.job_queue(queue).find_jobs()]
+            assert states == ["created"] * count
+    """
+    before, _, after = run_following(run, request, store, script).partition("reading\n")
+    # Only the creation of some batches has succeeded before a failure.
+    assert re.findall("(.*) was sent at once", before) == ["a batch"]
+    assert re.findall("(.*) was sent at once", after) == ["a job of the stub mail"]
+
+
 def test_prepared_jobs_commit_with_the_rows_or_roll_them_back(run, on_postgres):
     script = """
         query.call("create table orders (id int unique deferrable initially deferred)")

@@ -137,7 +137,9 @@ class JobBatch(Generic[R_co]):
         try:
             yield from upload
         finally:
-            self._note_skipped(adding.report)
+            # The repeat of a failed early send goes on with this report.
+            if not (adding.sender.is_early and adding.has_held_jobs):
+                self._note_skipped(adding.report)
         # Keys are how a crawler avoids repeats, but an ID that is taken is rarely intended.
         if adding.has_skipped_id:
             adding.warn_of_skipped()
@@ -146,7 +148,9 @@ class JobBatch(Generic[R_co]):
         try:
             yield from upload
         except BaseException as error:
-            can_stay = creation.repeats is not None or creation.sender.connection is not None
+            can_stay = (
+                creation.repeats is not None or creation.sender.connection is not None or creation.sender.is_early
+            )
             if creation.id and not can_stay and not isinstance(error, GeneratorExit):
                 # An interrupted caller should not wait for the end of an outage.
                 deadline = None if isinstance(error, Exception) else now() + TRY_TIMEOUT

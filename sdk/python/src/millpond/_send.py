@@ -67,6 +67,8 @@ class Sender:
     """If set, the jobs wait for its commit."""
     subject: str = ""
     """Their name in a warning."""
+    is_early: bool = False
+    """Whether a read sends the jobs before the commit, which sends them again if this fails."""
 
     def __post_init__(self) -> None:
         if self.client.is_inline or self.client.connection.is_recorder:
@@ -98,9 +100,11 @@ class Sender:
     def defer(self, send: "Callable[[Sender], Operation[object]]") -> DeferredSend:
         """Calls `send` at the commit, or when a handle is read before that."""
         assert self.transaction
-        return DeferredSend(
-            self.transaction, self.subject, lambda connection: send(Sender(self.client, connection, self.timeout))
-        )
+
+        def send_on(connection: object, is_early: bool) -> Operation[object]:
+            return send(Sender(self.client, connection, self.timeout, is_early=is_early))
+
+        return DeferredSend(self.transaction, self.subject, send_on)
 
     def send(self, jobs: Iterable[PreparedJob[R]]) -> Operation[list[JobHandle[R]]]:
         return (yield from self.run_inline((yield from self.store(jobs))))
@@ -117,9 +121,11 @@ class Sender:
         handles: list[DeferredHandle[R]] = [
             DeferredHandle(self.client, job.queue, sent["id"]) for job, sent in zip(prepared, fields, strict=True)
         ]
+        posted = list(map(_with_send_id, prepared, fields))
 
         def send(sender: Sender) -> Operation[None]:
-            for handle, outcome in zip(handles, (yield from sender.send_as_given(prepared, fields)), strict=True):
+            outcomes = yield from sender.send_as_given(prepared, posted if sender.connection is None else fields)
+            for handle, outcome in zip(handles, outcomes, strict=True):
                 handle._adopt(outcome)
 
         deferred = self.defer(send)
@@ -196,11 +202,7 @@ class Sender:
             if self.connection is not None:
                 yield from self._write("send_jobs", queues, outgoing(jobs, carrier))
                 return [JobHandle(self.client, queue, job["id"]) for job in jobs]
-            # The server then tells an earlier try of this call from another send with the caller's ID.
-            jobs = [
-                job | {"send_id": new_id()} if own.fields.get("id") else job
-                for own, job in zip(prepared, jobs, strict=True)
-            ]
+            jobs = list(map(_with_send_id, prepared, jobs))
             path = f"/jobQueues/{queue}:send"
             response = yield from self.post(path, lambda traced: {"jobs": traced}, jobs, carrier, queues)
         results = list(zip(prepared, response["results"], strict=True))
@@ -264,6 +266,11 @@ class Sender:
 
     def _deadline(self) -> float:
         return now() + (self.client.own.timeout if self.timeout is None else seconds("request_timeout", self.timeout))
+
+
+def _with_send_id(job: PreparedJob[Any], fields: Wire) -> Wire:
+    """The server then tells an earlier try of this call from another send with the caller's ID."""
+    return {"send_id": new_id()} | fields if job.fields.get("id") else fields
 
 
 def with_debounce_key(job: PreparedJob[Any], fields: Wire) -> Wire:

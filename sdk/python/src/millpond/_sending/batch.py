@@ -111,11 +111,16 @@ class BatchSender:
             raise
 
     def release(self, sender: Sender, id: str = "") -> Operation[None]:
-        """Sends the held jobs, to the batch with this ID unless they create it."""
+        """Sends the held jobs, to the batch with this ID unless they create it. A repeat resumes at the failed request."""
         self.sender = sender
-        self.id = id
+        self.id = self.id or id
         while self._held:
-            yield from self._send_or_split(*json.loads(zlib.decompress(self._held.pop(0))))
+            yield from self._send_or_split(*json.loads(zlib.decompress(self._held[0])))
+            del self._held[0]
+
+    @property
+    def has_held_jobs(self) -> bool:
+        return bool(self._held)
 
     @property
     def _is_first_page(self) -> bool:

@@ -1,11 +1,14 @@
-"""A send that waits for the commit of Django's `atomic()`. It is sent once: at the commit, or when a handle is read."""
+"""A send that waits for the commit of Django's `atomic()`, unless a handle is read before it."""
 
 import contextvars
 import threading
 from collections.abc import Callable
-from typing import Protocol
+from typing import Protocol, TypeAlias
 
 from .._operation import Operation, run
+
+Send: TypeAlias = Callable[[object, bool], Operation[object]]
+"""Takes the connection on which it writes the jobs, or None to post them, and whether a failure leads to a repeat."""
 
 
 class Transaction(Protocol):
@@ -22,11 +25,10 @@ class DeferredSend:
     batch_id = ""
     """The stored batch that it changes."""
 
-    def __init__(self, transaction: Transaction, subject: str, send: Callable[[object], Operation[object]]) -> None:
-        """`send` takes the connection on which it writes the jobs, or None to post them."""
+    def __init__(self, transaction: Transaction, subject: str, send: Send) -> None:
         self._transaction = transaction
         self._subject = subject
-        self._send: Callable[[object], Operation[object]] | None = send
+        self._send: Send | None = send
         # It has the caller's trace.
         self._context = contextvars.copy_context()
         self._lock = threading.RLock()
@@ -43,11 +45,22 @@ class DeferredSend:
         with self._lock:
             if send := self._send:
                 self._send = None
-                self._context.run(run, send(connection))
+                self._context.run(run, send(connection, False))
 
     def send_early(self) -> None:
-        """The reader of a handle may wait for its job, which would never start before the commit."""
+        """The reader of a handle may wait for its job, which would never start before the commit.
+
+        After a failure, the send waits again for the commit or a read. The IDs of its jobs make the repeat safe.
+        """
         with self._lock:
-            if not self.is_sent and self in self._transaction.unsent():
-                self._transaction.warn(self._subject)
-                self.send()
+            send = self._send
+            if not send or self not in self._transaction.unsent():
+                return
+            # The send can itself read a handle.
+            self._send = None
+            try:
+                self._context.run(run, send(None, True))
+            except BaseException:
+                self._send = send
+                raise
+            self._transaction.warn(self._subject)
