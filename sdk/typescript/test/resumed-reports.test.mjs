@@ -53,6 +53,30 @@ for (const error of [new Error('once'), new SnoozeError({ delayMs: 0 })]) {
   })
 }
 
+for (const throws of [false, true]) {
+  test(`a run that ${throws ? 'throws' : 'returns'} before it has caught up keeps its new lines`, async (t) => {
+    const app = newApp(t)
+    let runs = 0
+    const task = app.task(newName(), { retryLimit: 0, logFailures: false }, async (_, job) => {
+      if (++runs === 2) {
+        job.log('the order was cancelled')
+        if (throws) throw new Error('cancelled')
+        return
+      }
+      job.log('start')
+      await job.step('reserve', () => {})
+      await job.receiveSignal('paid')
+    })
+    await work(app)
+    const handle = await task.enqueue()
+    await eventually('it is suspended', async () => runs === 1 && (await handle.get()).state === 'created')
+    await handle.sendSignal('paid')
+    await handle.result().catch(() => {})
+    const lines = (await handle.get()).logs.map(({ text }) => text)
+    assert.deepEqual(lines, ['start', 'the order was cancelled'])
+  })
+}
+
 test("a step's retry logs again, and the code before it does not", async (t) => {
   const app = newApp(t)
   let tries = 0

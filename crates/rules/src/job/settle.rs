@@ -152,7 +152,8 @@ impl Transaction<'_> {
     /// Defers a job that has just failed or been released, by the target's delay or until its wait ends.
     fn postpone(&mut self, job: &Job, action: JobAction, target: &JobTarget) -> Step<()> {
         let mut next = job.clone();
-        let start_at = match target.delay {
+        next.outage = target.outage;
+        let start_at = match target.delay.max(self.outage_pause(&next)) {
             Some(delay) => self.core.jump.end(self.now, delay.duration()),
             None => self.suspend(&mut next, &target.wait_for, target.resume_after)?,
         };

@@ -5,7 +5,7 @@ pub(crate) mod commit;
 pub(crate) mod range_cache;
 pub(super) mod save;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Included};
 use std::sync::Arc;
 
@@ -181,8 +181,8 @@ pub(crate) struct Writes {
     pub(super) replacements: Vec<(Sequence, Arc<JobQueueRow>, JobId)>,
     /// What changes for the jobs that wait for remnants.
     pub(super) remnants: RemnantChanges,
-    /// The FIFO keys that a failed job has stopped blocking.
-    pub(super) unblocked: BTreeSet<(QueueNumber, Box<str>)>,
+    /// The FIFO keys that a failed job has stopped blocking, each with the time that its last job is to store.
+    pub(super) unblocked: BTreeMap<(QueueNumber, Box<str>), Timestamp>,
     /// When the first of the new chores is due.
     pub(super) chore_at: Option<Timestamp>,
     /// The limit whose holds have changed.

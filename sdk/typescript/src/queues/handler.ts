@@ -15,6 +15,7 @@ import type { Session } from '../worker/session.js'
 import type { Settlement, StepFailure } from '../worker/settlement.js'
 import { HandlerSteps } from '../worker/steps/handler-steps.js'
 import { LeaseJournal } from '../worker/steps/journal.js'
+import { Logbook } from '../worker/steps/logbook.js'
 import { CallRequests } from './calls/requests.js'
 import type { Calls } from './calls/types.js'
 import { batchOfAttempt, type JobBatch } from './job-batches/handle.js'
@@ -154,7 +155,7 @@ export function jobKind<Data>(
       return [rejection((await postpone?.(lease, error)) ?? error)]
     }
     const { step, sleepFor, sleepUntil, receiveSignal, call, callAll, race, sleep, waitForSignal } = steps.calls
-    const reporter = () => (job.resumed && steps.isRetracing ? undefined : lease.reporter)
+    const logbook = job.resumed ? new Logbook(steps, lease) : undefined
     // A spread is slower.
     const context = withSignal<WorkContext & Steps & Waits & Calls & Emitter>(attempt, {
       step,
@@ -166,8 +167,8 @@ export function jobKind<Data>(
       race,
       sleep,
       waitForSignal,
-      progress: (value) => reporter()?.progress(value),
-      log: (line) => reporter()?.log(line),
+      progress: (value) => (logbook ?? lease.reporter)?.progress(value),
+      log: (line) => (logbook ?? lease.reporter)?.log(line),
       emit: (value) => lease.emit(value, steps.chunkOrigin()),
       parentOutputs: () => lease.persist(() => readParentOutputs(connection, job)),
       batch: batchOfAttempt(session, lease),
@@ -183,6 +184,8 @@ export function jobKind<Data>(
       return [completion(await running)]
     } catch (reason) {
       return [withStepFailure(rejection(reason), steps.failure)]
+    } finally {
+      logbook?.end()
     }
   }
   return { ...NATIVE_KIND, run, announce: announcer(false) }

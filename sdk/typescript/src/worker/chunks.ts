@@ -66,11 +66,10 @@ export function chunkJson(value: unknown): string | undefined {
   }
 }
 
-/** JSON would turn bytes into an object. A value with its own `toJSON` has chosen its form, unless it is a `Buffer`. */
+/** JSON would turn bytes into an object. A value with its own `toJSON`, such as a `Buffer`, has chosen its form. */
 function hasBytes(value: unknown): boolean {
-  if (!isObject(value)) return false
-  if (ArrayBuffer.isView(value) || types.isAnyArrayBuffer(value)) return true
-  return typeof value.toJSON !== 'function' && Object.values(value).some(hasBytes)
+  if (!isObject(value) || typeof value.toJSON === 'function') return false
+  return ArrayBuffer.isView(value) || types.isAnyArrayBuffer(value) || Object.values(value).some(hasBytes)
 }
 
 function markerOf(markers: Map<string, Entry>, origin: Origin): Entry {

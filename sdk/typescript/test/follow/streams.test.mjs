@@ -43,7 +43,7 @@ test('emit copies its value and refuses one that cannot be stored, also in task.
 })
 
 test('emit skips undefined, and reports bytes with a gap, also in task.run', async (t) => {
-  const values = ['a', undefined, Buffer.from('b'), { audio: [new Uint8Array(1)] }, new ArrayBuffer(1), 'c']
+  const values = ['a', undefined, new Uint8Array(1), { audio: [new Uint8Array(1)] }, new ArrayBuffer(1), 'c']
   const handler = ({ emit }) => values.forEach(emit)
   const warnings = t.mock.method(process, 'emitWarning', () => {})
   const emitted = []
@@ -54,6 +54,12 @@ test('emit skips undefined, and reports bytes with a gap, also in task.run', asy
   assert.deepEqual([...new Set(stream)], ['a', 'dropped', 'c', 'completed'])
   assert.equal(errors.length, 1)
   assert.match(errors[0], /emit them as text or base64/)
+})
+
+test('a Buffer is emitted in its JSON form', async (t) => {
+  const { handle } = await start(t, ({ emit }) => emit({ text: 'a', signature: Buffer.from('b') }))
+  const [{ text, signature }] = await streamOf(handle)
+  assert.deepEqual([text, Buffer.from(signature).toString()], ['a', 'b'])
 })
 
 for (const options of [undefined, {}, { retries: 2, retryDelayMs: 0 }]) {

@@ -119,6 +119,14 @@ impl Job {
         }
     }
 
+    /// Adds the priority and the cost of a dead letter's update to the options that a redrive keeps.
+    fn keep_for_redrive(&mut self, update: &QueueOptions) {
+        let settings = update.given() & SettingSet::of([Setting::Priority, Setting::Cost]);
+        if let Some(given) = self.edit().source.as_mut().and_then(|source| source.given.as_mut()) {
+            **given = given.clone().with(settings, update);
+        }
+    }
+
     /// Gives a finished job that is queued again its task's current options, except those that its sender may have given
     /// in the call. It keeps its retry limit, to which a retry adds one.
     pub(in crate::job) fn redeclare(&mut self) {
@@ -174,6 +182,7 @@ impl Job {
         self.delivery.priority = update.priority.unwrap_or(self.delivery.priority);
         self.edit().settings = stored.under(&given.job).settings;
         self.pin(given.given());
+        self.keep_for_redrive(&given);
         self.end_aside();
         let Some(data) = &update.data else { return };
         let before = self.task_options().cloned();

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 use crate::apply::Step;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{JobState, Policy, Refusal, RefusalReason};
+use crate::job::{JobKey, JobState, Policy, Refusal, RefusalReason};
 use crate::planted;
 
 impl Job {
@@ -16,6 +16,17 @@ impl Job {
         let hash = (merges && self.row.key.is_none()).then(|| Sha256::digest(data));
         self.edit().payload_digest =
             hash.and_then(|hash| hash.first_chunk().copied()).map(u64::from_be_bytes);
+    }
+
+    /// Returns the entry of a child that waits for the empty key of an `exclusive` queue.
+    pub(in crate::job) fn waiter_entry(&self) -> Option<JobKey> {
+        let is_waiter =
+            self.queue.policy == Policy::Exclusive && self.row.waits_for_key && self.state().is_queued();
+        is_waiter.then(|| self.waiters_prefix().at(self.delivery.entered))
+    }
+
+    fn waiters_prefix(&self) -> JobKey {
+        JobKey::named(self.queue.queue, "waiters", "")
     }
 
     /// Returns whether only a call needs it.
@@ -45,6 +56,20 @@ impl Transaction<'_> {
         let mut shared = existing.clone();
         shared.mark_shared();
         self.replace(&existing, &shared)
+    }
+
+    /// Refuses a job that would take the empty key ahead of a child that waits for it, which frequent sends could do forever.
+    pub(in crate::job) fn earlier_waiter(&mut self, old: Option<&Job>, new: &Job) -> Step<Option<Refusal>> {
+        let needs_key = new.queue.policy == Policy::Exclusive
+            && new.row.key.is_none()
+            && new.state() <= JobState::Active
+            && !new.row.waits_for_key;
+        if !needs_key || old.is_some_and(|old| old.state() <= JobState::Active) {
+            return Ok(None);
+        }
+        let waiter = self.first_ref(&new.waiters_prefix())?;
+        let waiter = waiter.map_or(Ok(None), |waiter| self.row(waiter))?;
+        Ok(waiter.map(|waiter| Refusal { reason: RefusalReason::Policy, existing: waiter.id }))
     }
 
     /// Returns whether a job that a call awaits must wait for the job that refuses it, and then run itself.

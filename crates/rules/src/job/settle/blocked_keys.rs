@@ -1,7 +1,8 @@
 //! The FIFO keys that failed jobs block.
 //!
 //! Invariant: a task's job does not expire while its key is blocked, and its retention starts again when the block ends. Only the
-//! last job in line stores that time, because any number can be waiting. Other queues keep pg-boss's rule, which has no exception.
+//! last job in line stores that time, because any number can be waiting, and passes it on when it leaves. Other queues keep
+//! pg-boss's rule, which has no exception.
 
 use crate::apply::Step;
 use crate::job::transaction::{Job, Tally, Transaction};
@@ -44,15 +45,20 @@ impl Transaction<'_> {
     }
 
     pub(in crate::job) fn note_if_unblocked(&mut self, old: &Job, new: Option<&Job>) {
-        if old.blocks_key() && !new.is_some_and(Job::blocks_key) && old.queue.declaration.is_some() {
-            self.writes.unblocked.insert((old.queue.queue, old.key().into()));
+        let unblocks =
+            old.blocks_key() && !new.is_some_and(Job::blocks_key) && old.queue.declaration.is_some();
+        let leaves_line = old.state().is_queued() && !new.is_some_and(|new| new.state().is_queued());
+        let at = if unblocks { Some(self.now) } else { old.row.unblocked_at.filter(|_| leaves_line) };
+        if let Some(at) = at {
+            let latest = self.writes.unblocked.entry((old.queue.queue, old.key().into())).or_insert(at);
+            *latest = at.max(*latest);
         }
     }
 
     /// Stores the time in the last job of each unblocked key. It runs last, because another rule may have loaded that job.
     pub(in crate::job) fn write_unblocked_keys(&mut self) -> Step<()> {
         let keys = std::mem::take(&mut self.writes.unblocked);
-        let write = |transaction: &mut Self, (queue, key): (_, Box<str>)| {
+        let write = |transaction: &mut Self, ((queue, key), at): ((_, Box<str>), _)| {
             let Some(last) = transaction.last_ref(&JobKey::named(queue, "queued", &key))? else {
                 return Ok(());
             };
@@ -61,7 +67,7 @@ impl Transaction<'_> {
                 return Ok(());
             };
             let mut next = job.clone();
-            next.edit().unblocked_at = Some(transaction.now);
+            next.edit().unblocked_at = job.row.unblocked_at.max(Some(at));
             transaction.replace(&job, &next)
         };
         self.each(keys, write).map(drop)
@@ -77,12 +83,12 @@ impl Transaction<'_> {
         if !job.outlasts_blocked_key() {
             return Ok(false);
         }
-        let is_being_unblocked = self.writes.unblocked.contains(&(job.queue.queue, job.key().into()));
-        let blocked_at = if is_being_unblocked || self.get_ref(&job.unique("failed"))?.is_some() {
+        let blocked_at = if self.get_ref(&job.unique("failed"))?.is_some() {
             Some(self.now)
         } else {
             let last = self.last_ref(&job.unblocked_prefix())?;
-            last.map_or(Ok(None), |last| self.row(last))?.and_then(|row| row.unblocked_at)
+            let stored = last.map_or(Ok(None), |last| self.row(last))?.and_then(|row| row.unblocked_at);
+            stored.max(self.writes.unblocked.get(&(job.queue.queue, job.key().into())).copied())
         };
         let until = blocked_at.map(|at| at.plus(job.row.settings.retention.duration()));
         let Some(until) = until.filter(|until| *until > self.now) else { return Ok(false) };

@@ -72,6 +72,7 @@ impl Job {
         entries.extend(self.dedup_entry().map(|key| (key, Some(RefusalReason::DuplicateKey))));
         entries.extend(self.debounce_entry().map(|key| (key, None)));
         entries.extend(self.unblocked_entry().map(|key| (key, None)));
+        entries.extend(self.waiter_entry().map(|key| (key, None)));
         entries.extend(self.throttle_entry().map(|key| (key, Some(RefusalReason::Throttled))));
         entries.extend(
             self.unique_classes().iter().map(|class| (self.unique(class), Some(RefusalReason::Policy))),
@@ -128,13 +129,14 @@ impl Transaction<'_> {
         let (before, after) =
             (old.map(Job::entries).unwrap_or_default(), new.map(Job::entries).unwrap_or_default());
         let added = after.iter().filter(|entry| !before.contains(entry));
-        // All four are attempted before any miss is returned, so that one read serves them.
+        // All five are attempted before any miss is returned, so that one read serves them.
         let conflicts = self.each(added, |transaction, entry| transaction.conflict(job, entry));
+        let waiter = new.map_or(Ok(None), |new| self.earlier_waiter(old, new));
         let counts = self.each([old, new], |transaction, job| {
             job.and_then(Job::counted_in).map(|key| Ok((transaction.count(&key)?, key))).transpose()
         });
         let (groups, lanes) = (self.recount_groups(&job.queue, old, new), self.touched_lanes(old, new));
-        if let Some(conflict) = conflicts?.into_iter().flatten().next() {
+        if let Some(conflict) = conflicts?.into_iter().flatten().next().or(waiter?) {
             return Ok(Some(conflict));
         }
         let (counts, groups, lanes) = (counts?, groups?, lanes?);

@@ -15,6 +15,7 @@ async fn a_task_keeps_its_retention_while_its_key_is_blocked() {
         for (key, data) in [("k", "pack"), ("k", "ship"), ("other", "expires")] {
             jobs.send(json!({ "singleton_key": key, "data": data })).await;
         }
+        let last = jobs.send(json!({ "singleton_key": "k" })).await;
         jobs.finish_next("fail", "declined").await;
         for seconds in [100, 100, 90] {
             jobs.pass(seconds).await;
@@ -22,6 +23,7 @@ async fn a_task_keeps_its_retention_while_its_key_is_blocked() {
         if matches!(unblock, "retry" | "delete") {
             assert!(jobs.settle(unblock, &charge).await);
         }
+        assert!(jobs.settle("cancel", &last).await);
         let jobs = jobs.restart(90).await;
         jobs.pass(0).await;
         let waiting = async || {

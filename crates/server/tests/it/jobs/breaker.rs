@@ -533,6 +533,17 @@ async fn a_reported_outage_of_one_job_backs_off_and_uses_retries_after_max_open(
 }
 
 #[tokio::test]
+async fn a_short_delay_does_not_replace_the_backoff_of_a_reported_outage() {
+    let jobs = Jobs::with(task(true)).await;
+    jobs.send(json!({})).await;
+    let target = fenced(&lease(&jobs, 1).await[0], json!({ "outage": true, "delay": "0s" }));
+    jobs.call("fail", json!({ "jobs": [target] })).await.ok();
+    assert!(lease(&jobs, 1).await.is_empty());
+    jobs.pass(1).await;
+    assert_eq!(lease(&jobs, 1).await.len(), 1);
+}
+
+#[tokio::test]
 async fn errors_that_are_no_outage_never_open_it_and_use_retries_while_it_is_open() {
     let jobs = guarded(json!({ "retry_limit": 1 })).await;
     send(&jobs, 0..10, json!({})).await;

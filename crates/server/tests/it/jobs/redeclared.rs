@@ -44,6 +44,16 @@ async fn a_retry_or_resume_takes_the_declared_options_from_todays_declaration_an
 }
 
 #[tokio::test]
+async fn a_redrive_keeps_the_priority_and_the_cost_that_an_update_gave_the_dead_letter() {
+    let (jobs, _) = failed(json!(["expire_in", "priority"])).await;
+    let update = json!({ "id": jobs.all("dead").await[0]["id"], "job": { "priority": 7, "cost": 3, "retry_limit": 9 } });
+    jobs.call_on("dead", "update", update).await.ok();
+    jobs.call_on("dead", "redrive", json!({})).await.ok();
+    let heir = jobs.next_job().await["id"].take();
+    assert_eq!(pick(&jobs.get(&heir).await, "priority cost retry_limit"), json!([7, 3, 0]));
+}
+
+#[tokio::test]
 async fn a_redrive_to_the_source_keeps_the_options_of_the_call() {
     let declared = json!(["expire_in", "priority"]);
     let reset = json!([5, null, null, "60s", "6s"]);

@@ -84,6 +84,21 @@ async fn a_call_shares_a_job_without_a_key_only_for_the_same_input_or_a_throttle
 }
 
 #[tokio::test]
+async fn no_later_job_takes_the_empty_key_from_a_child_that_waits_for_it() {
+    let jobs = with_policy("exclusive").await;
+    let north = jobs.send(json!({ "data": "north" })).await;
+    let (_, south) = call(&jobs, json!({ "data": "south" })).await;
+    jobs.finish_next("fail", "no").await;
+    assert_eq!(jobs.try_send(json!({ "data": "east" })).await["existing_id"], south);
+    assert_eq!(jobs.call("retry", json!({ "jobs": [{ "id": north }] })).await.json()["code"], "job_conflict");
+    let (_, west) = call(&jobs, json!({ "data": "west" })).await;
+    for child in [south, west] {
+        assert_eq!(jobs.finish_next("complete", 0).await["id"], child);
+    }
+    assert_eq!(jobs.try_send(json!({ "data": "east" })).await["created"], true);
+}
+
+#[tokio::test]
 async fn a_child_keeps_its_own_input_when_it_is_retried_or_released_beside_another_job() {
     let jobs = with_policy("exclusive").await;
     let (parent, child) = call(&jobs, json!({ "data": "south" })).await;

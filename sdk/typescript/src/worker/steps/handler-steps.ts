@@ -84,6 +84,15 @@ export class HandlerSteps {
     return this.#parts?.runner.isRetracing ?? this.#stored.steps.some(({ kind }) => kind !== 'signal')
   }
 
+  /** The order of the last outcome that the handler has received. */
+  get receivedOrder(): number {
+    return this.#parts?.runner.sequence.receivedOrder ?? 0
+  }
+
+  get isSuspended(): boolean {
+    return this.#parts?.runner.state.name === 'suspended'
+  }
+
   /** Returns the job's result. A suspension has none, and need not wait for the handler. */
   run(handler: () => unknown): Promise<unknown> {
     hasRunHandler = true
