@@ -9,7 +9,7 @@ import sys
 from collections import Counter
 
 import pytest
-from generated_handlers import SIGNALS, Block, Reader, Scenario, Step, Wait
+from generated_handlers import SIGNALS, Block, Calls, Reader, Scenario, Step, Wait
 from hypothesis import HealthCheck, given, seed, settings, strategies
 from test_generated_steps import HANDLERS, HANDLERS_PER_TEST, SEED, Declined, World
 
@@ -133,6 +133,19 @@ def test_a_failed_step_that_never_runs_again_moves_no_later_chunk():
     for number in range(5):
         shown, expected = run_before_suspensions(Block("fallback", [Step(None, fails_on=(1,))] * 2), number)
         assert shown == expected
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_reaction_to_a_failure_keeps_its_entry_when_the_retry_reaches_it_another_way(count):
+    """The failure ends `asyncio.wait`. In the retry, another branch ends it while the step is running again."""
+    step = Step(None)
+    call = Calls(None, ("completed",), None, False)
+    branches = [Block("gather", [step, step]), Block("gather", [step, call]), Step(None, fails_on=(1,))]
+    wait = Wait("yes", None)
+    first = Block("finally", [Block("wait_first", branches), Block("gather", [wait] * count)])
+    body = Block("sequence", [first, Wait(None, 60), Block("gather", [call, step, wait])])
+    for number in range(5):
+        assert EmittingWorld(Scenario(body, True, None, number), is_sequential=False).check() == []
 
 
 def test_a_stream_has_each_chunk_once(request, monkeypatch):

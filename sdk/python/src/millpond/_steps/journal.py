@@ -38,6 +38,8 @@ class Journal:
         """By kind and name, the occurrence up to which all are claimed."""
         self._causes = _repeated_causes(steps)
         self._own_causes = _repeated_causes(steps, within_branch=True)
+        self._taken_over: dict[tuple[str, str], int] = {}
+        """By kind and name, the latest reaction to a failure that a call has claimed while the step was running again."""
 
     def open(self, kind: str, name: str, after: Call | None, task: asyncio.Task[Any] | None) -> Call:
         key = self._number(kind, name)
@@ -47,8 +49,13 @@ class Journal:
         self.position += 1
         entry = self._entries.pop(key, {})
         order = self._stored_order(entry)
-        self.calls[key] = Call(key, self.position, entry, order, after, task, is_replayed=order is not None)
-        return self.calls[key]
+        call = Call(key, self.position, entry, order, after, task, is_replayed=order is not None)
+        if (kind, name) in self._taken_over:
+            call.replay["follows"] = self._taken_over[kind, name]
+        if self._awaits_cause(key):
+            self._taken_over[kind, name] = key.occurrence
+        self.calls[key] = call
+        return call
 
     def close(self, call: Call) -> None:
         del self.calls[call.key]
@@ -90,7 +97,8 @@ class Journal:
         """An entry that reacted to a failure is left to that step's branch while the step is running again.
 
         If the reaction came from another task, as around a `gather`, a second failure can lead to the same call, which
-        must find its entry. So that entry is passed over only in favour of another stored one.
+        must find its entry. So that entry is passed over only in favour of another stored one, and not of one that
+        `follows` it: the run that stored that one had already given the entry to a call while the step was running.
         """
         fallback = None
         occurrence = self._counts[kind, name]
@@ -101,9 +109,15 @@ class Journal:
                 continue
             if key not in self._entries:
                 return fallback or key
-            if not any(cause in self.calls for cause in self._causes.get(key, ())):
+            follows = replay_of(self._entries[key]).get("follows")
+            if fallback and isinstance(follows, int) and follows >= fallback.occurrence:
+                return fallback
+            if not self._awaits_cause(key):
                 return key
             fallback = fallback or key
+
+    def _awaits_cause(self, key: StepKey) -> bool:
+        return any(cause in self.calls for cause in self._causes.get(key, ()))
 
     def _stored_order(self, entry: Wire) -> int | None:
         if not entry or entry.get("superseded") or entry["state"] == "pending":
