@@ -325,6 +325,7 @@ export class Millpond {
     await Promise.all([...this.registry.running, ...this.#session.workers].map((worker) => worker.stop(options)))
     await until(deadline, this.registry.drain())
     await until(deadline, Promise.all([this.#session.drain(), this.#messages.drain()]))
+    await until(deadline, this.#session.watchers.closeLingering())
     await until(deadline, this.#connection.close())
   }
 }

@@ -1,9 +1,11 @@
 // A failure task undoes what the handler did: it gets the same parsed input, and starts after the handler has ended.
 
 import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { test } from 'node:test'
+import { promisify } from 'node:util'
 import { CallTimeoutError, TerminalError } from 'millpond'
 
 import { codecOf, schemaOf } from './codec/support.mjs'
@@ -11,7 +13,7 @@ import { useApps, work } from './support/apps.mjs'
 import { collect } from './support/client.mjs'
 import { eventually } from './support/wait.mjs'
 
-const { newApp, proxiedApp, newName } = useApps()
+const { fixture, newApp, proxiedApp, newName } = useApps()
 const ONCE = { retryLimit: 0, logFailures: false }
 const generating = () => schemaOf((input) => ({ value: { reference: randomUUID(), at: new Date(), ...input } }))
 const soldOut = () => Promise.reject(new TerminalError('sold out'))
@@ -115,6 +117,48 @@ for (const [name, options, abort] of [
     assert.deepEqual(order, ['started', 'held', 'released'])
   })
 }
+
+for (const [name, options] of Object.entries({ job: { expireInMs: 1000 }, worker: { timeoutMs: 500 } })) {
+  for (const when of ['before', 'after']) {
+    test(`a failure task waits for a handler whose worker stops ${when} the timeout of its ${name}`, async (t) => {
+      const [stopping, other] = [newApp(t), newApp(t)]
+      const order = []
+      let hasStopped = false
+      const release = other.task(newName(), () => void order.push('released'))
+      const book = stopping.task(
+        newName(),
+        { ...ONCE, ...options, onFailure: release.name },
+        holding(order, () => hasStopped && withholds(release))
+      )
+      await work(other)
+      const workers = await work(stopping)
+      const handle = await book.enqueue()
+      await eventually('the step starts', () => order.length > 0)
+      if (when === 'after') await assert.rejects(handle.result(), /timed out/)
+      await workers.stop()
+      hasStopped = true
+      await eventually('both have run', () => order.length === 3)
+      assert.deepEqual(order, ['started', 'held', 'released'])
+    })
+  }
+}
+
+test('a timed-out handler that never ends keeps neither a stop nor its process waiting', async () => {
+  const program = `
+    import { Millpond } from 'millpond'
+    const app = new Millpond({ url: '${fixture.server.url}' })
+    const options = { retryLimit: 0, logFailures: false, timeoutMs: 10 }
+    const task = app.task('${newName()}', options, () => new Promise(() => {}))
+    const workers = await app.work({ handleSignals: false })
+    await (await task.enqueue()).result().catch(() => {})
+    await workers.stop()
+    console.log('stopped')`
+  const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program], {
+    // The worker is listed for 30 s.
+    timeout: 25_000
+  })
+  assert.equal(stdout, 'stopped\n')
+})
 
 test("a caller's compensation waits for the child that its timeout has aborted", async (t) => {
   const app = newApp(t)

@@ -12,6 +12,8 @@ const STOPPING_MS = 30_000
 /** @internal */
 export class OutlivedLeases {
   readonly #leases = new Set<RunningLease>()
+  /** Their handlers that are still running, each with its removal from the list. */
+  readonly #running = new Map<Promise<void>, Promise<void>>()
   readonly #onChange: () => void
 
   constructor(onChange: () => void) {
@@ -27,11 +29,25 @@ export class OutlivedLeases {
     return Array.from(this.#leases, ({ job }) => job.id)
   }
 
-  /** Lists a lease, and resolves once it has been removed. */
-  async keep(lease: RunningLease, running: Promise<void> | undefined, handled: Promise<unknown>): Promise<void> {
+  /** Resolves once the handlers that are still running are no longer listed. It is undefined if there is none. */
+  get ending(): Promise<unknown> | undefined {
+    return this.#running.size > 0 ? Promise.all(this.#running.values()) : undefined
+  }
+
+  /** Lists a lease until its handler has ended. */
+  keep(lease: RunningLease, running: Promise<void> | undefined, handled: Promise<unknown>): void {
     if (this.#leases.has(lease)) return
     this.#leases.add(lease)
     this.#onChange()
+    const removed = this.#removeAtEnd(lease, running, handled)
+    if (!running) return
+    this.#running.set(running, removed)
+    const forget = () => this.#running.delete(running)
+    void running.then(forget)
+    void removed.then(forget)
+  }
+
+  async #removeAtEnd(lease: RunningLease, running: Promise<void> | undefined, handled: Promise<unknown>) {
     if (running) {
       await handled
       await until(now() + STOPPING_MS, running, { unref: true })

@@ -51,6 +51,12 @@ export class Watchers {
     await Promise.all(this.#watchers.map(({ fetcher }) => fetcher.drain()))
   }
 
+  /** Unregisters the workers that have stopped but are still listed. */
+  async closeLingering(): Promise<void> {
+    const lingering = this.#watchers.flatMap(({ watches }) => [...watches].filter(({ isLingering }) => isLingering))
+    await Promise.all(lingering.map((watch) => watch.close()))
+  }
+
   /** Resolves when the server no longer holds jobs back for a cancellation, or the request has failed. */
   async acknowledge(): Promise<void> {
     await Promise.all(this.#watchers.map((watcher) => watcher.acknowledge()))
@@ -61,6 +67,7 @@ export class Watchers {
 export class Watch {
   readonly fetcher: Fetcher
   announced = false
+  isLingering = false
   /** Receives the cancellations of all the client's queues, possibly more than once. Set it before `announce`. */
   onCancelled: ((cancelled: Cancellation[]) => void) | undefined
   /** Returns the IDs of the jobs whose handlers run although their leases have ended, oldest first. */
@@ -143,6 +150,13 @@ export class Watch {
   withdraw(): void {
     this.wake(false)
     this.#watcher.cover(this)
+  }
+
+  /** Keeps a stopped worker listed until `ending` resolves, without keeping the process alive. */
+  linger(ending: Promise<unknown>): void {
+    this.isLingering = true
+    this.#watcher.renewSoon()
+    void ending.then(() => this.close())
   }
 
   /** Unregisters the worker. */
@@ -239,11 +253,19 @@ class Watcher {
 
   #renewAfter(delayMs: number): void {
     clearTimeout(this.#timer)
-    this.#timer = setTimer(now() + delayMs, () => this.#renew())
+    const onlyLingers = this.#onlyLingers()
+    this.#timer = setTimer(now() + Math.max(delayMs, onlyLingers ? POLL_INTERVAL_MS : 0), () => this.#renew())
+    if (onlyLingers) this.#timer.unref()
+  }
+
+  #onlyLingers(): boolean {
+    for (const watch of this.watches) if (!watch.isLingering) return false
+    return true
   }
 
   #renew(): void {
-    void this.#watch(LONG_POLL_MS)
+    // A long poll would keep the process alive.
+    void this.#watch(this.#onlyLingers() ? 0 : LONG_POLL_MS)
   }
 
   async #watch(waitMs: number): Promise<void> {

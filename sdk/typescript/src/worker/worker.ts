@@ -132,6 +132,7 @@ export class Worker {
   readonly #holds = new Set<Promise<unknown>>()
   /** The events whose listeners are still running. */
   readonly #listening = new Set<Promise<unknown>>()
+  #hasStopTimedOut = false
   #onStopTimeout!: () => void
   readonly #stopTimedOut = new Promise<void>((resolve) => (this.#onStopTimeout = resolve))
 
@@ -188,7 +189,7 @@ export class Worker {
         },
         onOutlived: (lease, running, handled) => {
           if (running) this.#vitals?.noteOverdue(running)
-          void this.#outlived.keep(lease, running, handled)
+          this.#outlived.keep(lease, running, handled)
         }
       }
     }
@@ -260,6 +261,7 @@ export class Worker {
     this.#watch.withdraw()
     this.#wake?.()
     if (await until(deadline, this.stopped)) return
+    this.#hasStopTimedOut = true
     this.#onStopTimeout()
     for (const attempt of this.#attempts.values()) attempt.interrupt()
     if (await until(now() + STOP_MARGIN_MS, this.stopped)) return
@@ -314,7 +316,10 @@ export class Worker {
     await this.#outlived.flushReports()
     // The jobs of an abandoned fetch would otherwise stay active until they expire.
     await this.#watch.fetcher.drain()
-    await this.#watch.close()
+    // The server holds clean-up back only while the watch lists the handler, for which a stop does not wait.
+    const { ending } = this.#outlived
+    if (ending && !this.#hasStopTimedOut) this.#watch.linger(ending)
+    else await this.#watch.close()
     await Promise.race([Promise.all(this.#listening), this.#stopTimedOut])
   }
 
