@@ -373,3 +373,12 @@ def test_the_attributes_of_the_nested_errors_that_typescript_stores_are_decoded(
     stored = error(coder.encode("doc", SECRET))
     assert coder.decode_job({"output": stored})["output"] == error(SECRET)
     assert coder.decode_step({"error": stored})["error"] == error(SECRET)
+
+
+@pytest.mark.parametrize("thrown", [{"input": SECRET, "status": 400}, [SECRET]])
+def test_an_error_that_typescript_has_encoded_whole_is_decoded(thrown):
+    coder = Millpond(codec=Scrambler())._client.coder
+    stored = coder.encode("output", thrown)
+    assert coder.decode_error(stored) == thrown
+    assert coder.decode_job({"output": stored})["output"] == thrown
+    assert coder.decode_step({"error": stored})["error"] == thrown

@@ -111,11 +111,14 @@ class Coder:
 
     def decode_error(self, output: object) -> object:
         """Keeps the stored form of an attribute that it cannot decode, because the error matters more."""
+        if _is_envelope(output):
+            # TypeScript encodes all of a thrown value that has no message.
+            return self.lenient.decode("output", output)
         if not self.has_codec or not isinstance(output, dict) or "message" not in output:
             return output
         decoded = {name: self.lenient.decode(name, value) for name, value in output.items()}
         # TypeScript also stores the attributes of an error's cause and members.
-        if "cause" in decoded:
+        if "cause" in decoded and not _is_envelope(output["cause"]):
             decoded["cause"] = self.decode_error(decoded["cause"])
         if isinstance(decoded.get("errors"), list):
             decoded["errors"] = list(map(self.decode_error, decoded["errors"]))

@@ -33,14 +33,19 @@ export function* slotsOf(body: unknown, container?: string): Generator<Slot> {
   }
 }
 
-/** Yields the properties of the stored errors in a body, which can hold a job's input. The server reads the others. */
-export function* errorSlotsOf(body: unknown): Generator<Slot> {
+/**
+ * Yields the parts of a body's errors that can hold a job's input: the properties that the server does not read, or
+ * all of an error that has no message. In a response, such an `output` is among the slots of `slotsOf`.
+ */
+export function* errorSlotsOf(body: unknown, kind: 'request' | 'response'): Generator<Slot> {
   if (Array.isArray(body)) {
-    for (const item of body) yield* errorSlotsOf(item)
+    for (const item of body) yield* errorSlotsOf(item, kind)
   } else if (isObject(body)) {
     for (const [field, value] of Object.entries(body)) {
-      if (CONTAINERS.has(field) || (field === 'result' && body.kind === 'call')) yield* errorSlotsOf(value)
-      else if ((field === 'output' || field === 'error') && isStoredError(value)) yield* propertiesOf(value)
+      if (CONTAINERS.has(field) || (field === 'result' && body.kind === 'call')) yield* errorSlotsOf(value, kind)
+      else if ((field !== 'output' && field !== 'error') || value === null || typeof value === 'string') continue
+      else if (isStoredError(value)) yield* propertiesOf(value)
+      else if (field === 'error' || kind === 'request') yield { holder: body, field, container: undefined }
     }
   }
 }

@@ -52,7 +52,7 @@ class CodecConnection implements Connection {
     const given = options.json ?? JSON.stringify(options.body)
     const json = given === undefined || options.encoded ? given : await this.#encode(path, given, options.deadline)
     const response = await this.#inner.request<T>(method, path, { ...options, json })
-    const slots = options.raw ? [] : [...slotsOf(response), ...errorSlotsOf(response)]
+    const slots = options.raw ? [] : [...slotsOf(response), ...errorSlotsOf(response, 'response')]
     await Promise.all(slots.map((slot) => this.#decode(slot)))
     return response
   }
@@ -71,7 +71,7 @@ class CodecConnection implements Connection {
     }
     // The output of a failure is its error, which the server and the dashboard read.
     const slots = [...slotsOf(body)].filter(({ field }) => field !== 'output' || !path.endsWith(':fail'))
-    const properties = FAILURES.test(path) ? [...errorSlotsOf(body)] : []
+    const properties = FAILURES.test(path) ? [...errorSlotsOf(body, 'request')] : []
     if (slots.length + properties.length === 0) return json
     if (properties.length > 0) await this.#encodeProperties(properties, deadline)
     // A worker numbers its reports. The caller of any other can handle an error.
