@@ -67,6 +67,27 @@ test('a failure task with another schema, or for a job that never ran, parses th
   assert.deepEqual(released, [[{ seat: '4C' }], ['reference', 'at', 'seat']])
 })
 
+test('an input that cannot be stored is parsed again with a warning, in a failure task and a later run', async (t) => {
+  const app = newApp(t)
+  const schema = schemaOf(({ link }) => ({ value: { reference: randomUUID(), links: [new URL(link)] } }))
+  const [warnings, released] = [[], []]
+  const release = app.task(newName(), { schema }, ({ links }) => void released.push(links[0].host))
+  const book = app.task(
+    newName(),
+    { ...ONCE, retryLimit: 2, retryDelayMs: 0, retryBackoff: false, schema, onFailure: release },
+    async (_, job) => {
+      await job.step('hold', () => {})
+      throw new Error('busy')
+    }
+  )
+  await work(app, { onError: ({ message }) => warnings.push(message) })
+  await book.enqueue({ link: 'https://seats.example/4C' })
+  await eventually('the seat is released', () => released.length > 0 && warnings.length > 1)
+  assert.deepEqual([released, warnings.length], [['seats.example'], 2])
+  assert.match(warnings[0], /its earlier run.*input\.links\[0\] is not plain data; convert/)
+  assert.match(warnings[1], new RegExp(`the failed job of task ${book.name}.*input\\.links\\[0\\]`))
+})
+
 test('an input that the schema leaves as it is, or without a failure task, costs no request', async (t) => {
   const { app, proxy } = await proxiedApp(t)
   const onFailure = app.task(newName())

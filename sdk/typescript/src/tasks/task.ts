@@ -99,6 +99,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   /** What the errors of the schema are about. */
   readonly #subject: string
   #handler: TaskHandler<unknown, Output> | undefined
+  #hasWarnedOfInput = false
 
   /** @internal */
   constructor(registry: TaskSender, name: string, options: TaskOptions, handler?: TaskHandler<unknown, Output>) {
@@ -236,12 +237,17 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     const run = (input: unknown) => this.#handler?.(input, taskJob(this.queue, job, context))
     const { schema } = this.settings
     if (!schema) return run(job.data)
-    // The failure task needs the parsed input even if the job ends before it has stored a step.
+    const sourceTask = job.source && this.registry.tasks.get(job.source.queue)
+    const sharesSchema = sourceTask?.settings.schema === schema
     const handle = (input: unknown) => {
+      if (sharesSchema && context.failure)
+        steps.warnOfUnstorable(input, `the failed job of task ${context.failure.queue}`)
+      else if (steps.isRetracing && !this.#hasWarnedOfInput)
+        this.#hasWarnedOfInput = steps.warnOfUnstorable(input, 'its earlier run')
+      // The failure task needs the parsed input even if the job ends before it has stored a step.
       const saving = job.onFailure ? steps.saveInput() : undefined
       return saving ? saving.then(() => run(input)) : run(input)
     }
-    const sourceTask = job.source && this.registry.tasks.get(job.source.queue)
     const parseData = () => parse(schema, job.data, { subject: this.#subject, hidesValues: this.#hidesValues })
     const refuse = async (error: unknown) => {
       // An error of the validator itself is retried.
@@ -251,7 +257,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     }
     let input: unknown
     try {
-      input = steps.input(job.data, parseData, sourceTask?.settings.schema === schema)
+      input = steps.input(job.data, parseData, sharesSchema)
     } catch (error) {
       return refuse(error)
     }

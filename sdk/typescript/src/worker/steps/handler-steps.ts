@@ -15,7 +15,7 @@ import { endReturned, endThrown, limitSnoozes, passedOn } from './ending.js'
 import { Race } from './race.js'
 import { enclosingStep, isInStep, RunSteps } from './run-step.js'
 import { StepRunner } from './runner.js'
-import { changesOf, restore, snapshot, UNCHANGED } from './snapshot.js'
+import { changesOf, restore, snapshot, UNCHANGED, unstorablePath } from './snapshot.js'
 import type { Journal, StepKey, StepSettings, StoredJournal, StoredStep, Write } from './types.js'
 import { WaitSteps } from './waits.js'
 
@@ -120,6 +120,19 @@ export class HandlerSteps {
     const inherited = sharesSchema ? this.#stored.sourceInput?.parsed : undefined
     const input = inherited === undefined ? parse() : restore(inherited, data)
     return isPromise(input) ? input.then(keep) : keep(input)
+  }
+
+  /** Warns if the parsed input cannot be stored, so that `earlier` may have had another. Returns whether it has warned. */
+  warnOfUnstorable(input: unknown, earlier: string): boolean {
+    if (!this.#input || this.#inputWrite()) return false
+    const journal = this.#openJournal()
+    // A key can be part of the data.
+    const path = journal.hidesValues ? 'a part of it' : unstorablePath(input, 'input')
+    const reason = this.#input.parsed === undefined ? `${path} is not plain data` : 'parsing changes over 1 MiB of it'
+    const problem = `the input was parsed again, so any generated default differs from that of ${earlier}`
+    const remedy = 'convert that part in the handler instead of the schema, or have the sender generate the value'
+    journal.warn(`${problem}: it cannot be stored, because ${reason}; ${remedy}`)
+    return true
   }
 
   /** Stores a parsed input that differs from the job's data, ahead of any step. Returns no promise if there is none. */

@@ -45,6 +45,14 @@ export function snapshot(value: unknown): unknown {
   return isExact ? copied : undefined
 }
 
+/** Returns the path of the first part of a value that has no snapshot. */
+export function unstorablePath(value: unknown, path: string, depth = 0): string {
+  const entries = isObject(value) && isPlain(value) && depth < DEPTH_MAX ? Object.entries(value) : []
+  const [key, part] = entries.find(([, item]) => snapshot(item) === undefined) ?? []
+  if (key === undefined) return path
+  return unstorablePath(part, Array.isArray(value) ? `${path}[${key}]` : `${path}.${key}`, depth + 1)
+}
+
 /** Returns a snapshot without what it shares with that of the original, or undefined if it is too large to store. */
 export function changesOf(changed: unknown, original: unknown): unknown {
   const reduce = (item: unknown, before: unknown): unknown => {
