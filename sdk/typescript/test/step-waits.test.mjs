@@ -10,7 +10,18 @@ import { SuspendedError, TerminalError } from 'millpond'
 import { z } from 'zod'
 
 import { useClock } from '../dist/base/clock.js'
-import { declare, drained, enqueue, failing, finished, HOUR, logOf, server, statesOf } from './support/step-tasks.mjs'
+import {
+  AT_ONCE,
+  declare,
+  drained,
+  enqueue,
+  failing,
+  finished,
+  HOUR,
+  logOf,
+  server,
+  statesOf
+} from './support/step-tasks.mjs'
 import { eventually } from './support/wait.mjs'
 
 test('a wait runs neither catch nor finally, but aborts the signal, and the deprecated sleep still runs finally', async () => {
@@ -324,3 +335,36 @@ test('run retries steps, and lets time pass only when the handler waits', async 
   })
   assert.deepEqual(await task.run(null, { signals: { yes: 1 } }), ['ok', 1, HOUR])
 })
+
+for (const [name, first] of Object.entries({
+  'Promise.race': (_, branches) => Promise.race(branches),
+  'job.race': (job, branches) => job.race(branches)
+})) {
+  test(`a wait in finally keeps its signal when the retry reaches it through another branch of ${name}`, async () => {
+    const seen = []
+    let reach
+    const reached = new Promise((resolve) => (reach = resolve))
+    // In the retry, the step is still running when the other branch has led to the wait.
+    const flaky = failing(1, () => reached.then(() => setTimeout(100)))
+    const handle = await enqueue(async (job) => {
+      const signals = []
+      const running = job.step('flaky', flaky)
+      try {
+        await first(job, [running, job.receiveSignal('other')])
+      } finally {
+        if (job.retryCount === 0) await handle.sendSignal('other')
+        else reach()
+        signals.push(await job.receiveSignal('go'))
+      }
+      signals.push(await job.receiveSignal('go'))
+      seen.push(signals)
+      await job.sleepFor('rest', HOUR)
+    }, AT_ONCE)
+    await handle.sendSignal('go', 1)
+    await handle.sendSignal('go', 2)
+    await server.skipSleep(handle)
+    const { state, retryCount } = await finished(handle)
+    assert.deepEqual([state, retryCount, seen.length > 1], ['completed', 1, true])
+    for (const signals of seen) assert.deepEqual(signals, [1, 2])
+  })
+}
