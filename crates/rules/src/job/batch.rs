@@ -119,7 +119,7 @@ impl Transaction<'_> {
                 }
                 let final_job = row.final_job;
                 if from == Some(JobState::Active) && to != Some(JobState::Completed) {
-                    self.follow_end(job.name(), final_job);
+                    self.follow_member(job.name(), id, final_job);
                 }
             }
             _ => {}

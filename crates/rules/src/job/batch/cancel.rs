@@ -50,6 +50,9 @@ impl Core {
         let Some((&batch, spans)) = queue.cancelled_batches.first_key_value() else { return Ok(()) };
         let rest = self
             .maintain(stamp, |transaction| transaction.cancel_some_members(&queue, batch, spans.clone()))?;
+        if rest.is_empty() {
+            self.note_members_cancelled(batch, number);
+        }
         self.edit_job_queue(number, |row| {
             row.cancelled_batches.insert(batch, rest);
             row.cancelled_batches.retain(|_, spans| !spans.is_empty());
@@ -67,6 +70,8 @@ impl Transaction<'_> {
         if !batch.cancelled && (was_unfinished || !batch.sealed || batch.counts().pending > 0) {
             self.edit_batch(id)?.into_iter().for_each(|row| row.cancelled = true);
         }
+        let queues = batch.pending.iter().filter(|(_, pending)| **pending > 0);
+        self.writes.remnants.batches_cancelled.extend(queues.map(|(queue, _)| (id, *queue, batch.final_job)));
         self.write_batches()
     }
 

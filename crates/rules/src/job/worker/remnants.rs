@@ -16,7 +16,7 @@ use super::{STOPPING_MAX, Watch, Worker, WorkerId};
 use crate::apply::Step;
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::job::transaction::{Job, JobName, Tally, Transaction};
-use crate::job::{JobQueueRow, JobRef, JobState, JobWhy};
+use crate::job::{JobId, JobQueueRow, JobRef, JobState, JobWhy};
 use crate::planted;
 use crate::state::{Core, Task};
 use crate::time::Timestamp;
@@ -32,6 +32,8 @@ const TIMER_LEAD: Duration = Duration::from_millis(250);
 pub(super) enum Cause {
     /// The children of this call are being cancelled.
     Children(Sequence),
+    /// The members that this batch has in this queue are being cancelled.
+    Members(JobId, QueueNumber),
     /// The handler of an aborted job keeps the place with this queue and number.
     Aborted(QueueNumber, u64),
     /// A handler has timed out in this worker.
@@ -62,8 +64,8 @@ pub(crate) struct Remnants {
 struct Follower {
     ended: JobName,
     job: JobName,
-    /// The call in which it awaited that job.
-    call: Option<Sequence>,
+    /// The cancellation of several jobs, if the ended one can be among them.
+    pass: Option<Cause>,
 }
 
 /// The effects of a transaction on remnants.
@@ -73,6 +75,8 @@ pub(crate) struct RemnantChanges {
     pub(in crate::job) passes_begun: Vec<(Sequence, JobName)>,
     /// The calls that have none left to cancel.
     pub(in crate::job) passes_ended: Vec<(Sequence, JobName)>,
+    /// The batches that begin to cancel their members in a queue, each with its final job.
+    pub(in crate::job) batches_cancelled: Vec<(JobId, QueueNumber, JobName)>,
     followers: Vec<Follower>,
 }
 
@@ -110,13 +114,13 @@ impl Remnants {
         }
     }
 
-    fn add_follower(&mut self, Follower { ended, job, call }: Follower) {
+    fn add_follower(&mut self, Follower { ended, job, pass }: Follower) {
         let causes: Vec<_> = self.causes(ended).collect();
         if causes.is_empty() {
             return;
         }
-        // Those that wait for a call's children to be cancelled go on to wait for each child's remnants.
-        let pass = call.and_then(|call| self.by_cause.get(&Cause::Children(call)));
+        // Those that wait for children or members to be cancelled go on to wait for the remnants of each.
+        let pass = pass.and_then(|pass| self.by_cause.get(&pass));
         let jobs: Vec<_> = pass.into_iter().flat_map(|pass| &pass.jobs).copied().chain([job]).collect();
         for cause in causes {
             jobs.iter().for_each(|job| self.add_job(cause, *job));
@@ -144,10 +148,17 @@ impl Core {
         }
     }
 
+    pub(in crate::job) fn note_members_cancelled(&mut self, batch: JobId, queue: QueueNumber) {
+        self.end_remnant(Cause::Members(batch, queue));
+    }
+
     /// Applies a transaction's changes, after its tallies have begun the remnants of handlers.
     pub(in crate::job) fn update_remnants(&mut self, changes: RemnantChanges) {
         for (call, parent) in changes.passes_begun {
             self.begin_remnant(Cause::Children(call), parent, None);
+        }
+        for (batch, queue, final_job) in changes.batches_cancelled {
+            self.begin_remnant(Cause::Members(batch, queue), final_job, None);
         }
         changes.followers.into_iter().for_each(|follower| self.jobs.remnants.add_follower(follower));
         for (call, (queue, _)) in changes.passes_ended {
@@ -206,12 +217,19 @@ impl Core {
 impl Transaction<'_> {
     /// Makes a job wait for the remnants of one that is ending.
     pub(in crate::job) fn follow_end(&mut self, ended: JobName, job: JobName) {
-        self.writes.remnants.followers.push(Follower { ended, job, call: None });
+        self.writes.remnants.followers.push(Follower { ended, job, pass: None });
     }
 
     /// The same for the parent of a call.
     pub(in crate::job) fn follow_child(&mut self, child: JobName, call: Sequence, parent: JobName) {
-        self.writes.remnants.followers.push(Follower { ended: child, job: parent, call: Some(call) });
+        let pass = Some(Cause::Children(call));
+        self.writes.remnants.followers.push(Follower { ended: child, job: parent, pass });
+    }
+
+    /// The same for the final job of a batch.
+    pub(in crate::job) fn follow_member(&mut self, member: JobName, batch: JobId, final_job: JobName) {
+        let pass = Some(Cause::Members(batch, member.0));
+        self.writes.remnants.followers.push(Follower { ended: member, job: final_job, pass });
     }
 
     /// Notes that the handler of a failing attempt may still be running, if its time is up.

@@ -22,7 +22,7 @@ impl Jobs {
         self.server.get(&format!("/v1/jobBatches/{id}")).await
     }
 
-    async fn on_batch(&self, id: &str, verb: &str, body: Value) -> Reply {
+    pub(super) async fn on_batch(&self, id: &str, verb: &str, body: Value) -> Reply {
         self.server.post(&format!("/v1/jobBatches/{id}:{verb}"), body).await
     }
 

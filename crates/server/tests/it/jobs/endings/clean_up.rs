@@ -87,6 +87,24 @@ async fn a_failure_handler_waits_after_a_timeout_that_the_worker_reports() {
 }
 
 #[tokio::test]
+async fn the_failure_handler_of_a_final_job_waits_for_the_members_of_its_cancelled_batch() {
+    for is_running in [false, true] {
+        let jobs = Jobs::for_endings(json!({})).await;
+        let last = json!({ "queue": "dead", "data": "final", "on_failure": "children" });
+        let batch = jobs.batch(json!({ "final_job": last, "jobs": [{ "queue": "q" }], "seal": true })).await;
+        let member = jobs.all("q").await[0]["id"].take();
+        jobs.begin(if is_running { Cancel } else { Expire }).await;
+        jobs.on_batch(&batch, "cancel", json!({})).await.ok();
+        if is_running {
+            jobs.still_runs(json!([member])).await;
+            assert_eq!(jobs.clean_ups().await, json!([]));
+            jobs.still_runs(json!([])).await;
+        }
+        assert_eq!(jobs.clean_ups().await, json!(["final"]));
+    }
+}
+
+#[tokio::test]
 async fn every_ancestor_waits_for_the_handler_of_a_grandchild() {
     for (ended, verb) in [(0, "cancel"), (1, "cancel"), (1, "delete"), (0, "fail")] {
         let jobs = Jobs::for_endings(json!({})).await;
