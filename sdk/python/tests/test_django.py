@@ -373,6 +373,26 @@ def test_an_id_that_is_read_before_the_commit_is_that_of_a_stored_job(run, reque
     assert "a job of the stub mail was sent at once" in output
 
 
+def test_middleware_that_reads_an_id_leaves_a_task_in_the_transaction(run, request):
+    script = """
+        app = backend.app
+        seen = []
+        def log_ids(*_):
+            handles = yield
+            seen.extend(handle.id for handle in handles or ())
+        app.use(send=log_ids)
+        app.job_queue("default").ensure()
+        with transaction.atomic():
+            flow = app.flow()
+            flow.add("only", backend.prepare(add, 1, 0))
+            flow.enqueue()
+            result = add.enqueue(2, 0)
+            transaction.set_rollback(True)
+        assert (list(app.job_queue("default").find_jobs()), seen[-1]) == ([], result.id)
+    """
+    assert "at once" not in run_following(run, request, "shared", script)
+
+
 @pytest.mark.parametrize("store", ["shared", "on commit"])
 def test_a_failed_early_send_is_repeated_at_the_commit_or_the_next_read(run, request, store):
     script = """

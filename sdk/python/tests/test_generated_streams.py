@@ -135,13 +135,13 @@ def test_a_failed_step_that_never_runs_again_moves_no_later_chunk():
         assert shown == expected
 
 
+@pytest.mark.parametrize("wait", [Wait("yes", None), Calls("shared", ("completed",), None, False)])
 @pytest.mark.parametrize("count", [1, 2])
-def test_a_reaction_to_a_failure_keeps_its_entry_when_the_retry_reaches_it_another_way(count):
+def test_a_reaction_to_a_failure_keeps_its_entry_when_the_retry_reaches_it_another_way(count, wait):
     """The failure ends `asyncio.wait`. In the retry, another branch ends it while the step is running again."""
     step = Step(None)
     call = Calls(None, ("completed",), None, False)
     branches = [Block("gather", [step, step]), Block("gather", [step, call]), Step(None, fails_on=(1,))]
-    wait = Wait("yes", None)
     first = Block("finally", [Block("wait_first", branches), Block("gather", [wait] * count)])
     body = Block("sequence", [first, Wait(None, 60), Block("gather", [call, step, wait])])
     for number in range(5):

@@ -206,23 +206,8 @@ impl Transaction<'_> {
             why.get_or_insert_with(|| place.why());
             return Ok(None);
         }
-        if let Some(group) = &job.row.group {
-            if fetch.ignore_groups.contains(&group.id) {
-                return Ok(None);
-            }
-            if let Some(limited) = self.enforce_group_rate(&job)? {
-                why.get_or_insert(limited);
-                return Ok(None);
-            }
-            if let Some(limits) = fetch.group_limit.as_ref().filter(|_| !planted!(GroupLimitIgnored)) {
-                let active = self.group_counts(queue.queue, &group.id)?.active;
-                let stopping = || places.in_queue(queue.queue).filter(|place| place.is_in(group));
-                if active + stopping().count() as u64 >= limits.of_tier(group.tier.as_deref()) {
-                    let saturated = || JobWhy::GroupSaturated(group.id.clone(), active);
-                    why.get_or_insert_with(|| stopping().next().map_or_else(saturated, Place::why));
-                    return Ok(None);
-                }
-            }
+        if !self.group_admits(&job, fetch, why)? {
+            return Ok(None);
         }
         if fetch.ignore_start && job.is_fifo() && !self.is_first_of_key(&job)? {
             return Ok(None);
@@ -241,6 +226,29 @@ impl Transaction<'_> {
         self.count_start(&job)?;
         self.tally(queue.queue, Tally::Delivered);
         Ok(Some(leased))
+    }
+
+    /// Returns whether the fetch's filter and the limits of a job's group allow it to start.
+    fn group_admits(&mut self, job: &Job, fetch: &Fetch, why: &mut Option<JobWhy>) -> Step<bool> {
+        let Some(group) = &job.row.group else { return Ok(true) };
+        if fetch.ignore_groups.contains(&group.id) {
+            return Ok(false);
+        }
+        if let Some(limited) = self.enforce_group_rate(job)? {
+            why.get_or_insert(limited);
+            return Ok(false);
+        }
+        let Some(limits) = fetch.group_limit.as_ref().filter(|_| !planted!(GroupLimitIgnored)) else {
+            return Ok(true);
+        };
+        let active = self.group_counts(job.queue.queue, &group.id)?.active;
+        let stopping = || self.core.jobs.places.in_queue(job.queue.queue).filter(|place| place.is_in(group));
+        let has_room = active + (stopping().count() as u64) < limits.of_tier(group.tier.as_deref());
+        if !has_room {
+            let saturated = || JobWhy::GroupSaturated(group.id.clone(), active);
+            why.get_or_insert_with(|| stopping().next().map_or_else(saturated, Place::why));
+        }
+        Ok(has_room)
     }
 
     fn leased(&self, job: &Job, fetch: &Fetch) -> Job {

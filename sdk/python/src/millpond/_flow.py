@@ -12,7 +12,7 @@ from ._operation import Operation, both
 from ._options import given
 from ._records import Wire
 from ._send import PreparedJob, Sender, with_id
-from ._sending.deferred_handle import DeferredFlowHandle
+from ._sending.deferred_handle import FixedIdHandle
 from ._wire.names import new_id
 
 R = TypeVar("R")
@@ -50,7 +50,7 @@ class Flow:
         except (KeyError, TypeError):
             raise invalid_field("depends_on", depends_on, "a list of handles from this flow's add()") from None
         fields = with_id(job) | given(ref=ref, queue=job.queue, depends_on=parents, on_parent_failure=on_parent_failure)
-        kind = DeferredFlowHandle if self._client.find_transaction else JobHandle
+        kind = FixedIdHandle if self._client.find_transaction else JobHandle
         handle: JobHandle[R] = kind(self._client, job.queue, fields["id"])
         self._jobs[ref], self._refs[handle] = fields, ref
         handle._with_types(job._types)
@@ -81,7 +81,7 @@ class Flow:
         yield from ()
         deferred = sender.defer(lambda later: self._send(later, jobs))
         for handle in self._refs:
-            if isinstance(handle, DeferredFlowHandle):
+            if isinstance(handle, FixedIdHandle):
                 handle._after(deferred)
 
     def _send(self, sender: Sender, jobs: list[Wire]) -> Operation[None]:

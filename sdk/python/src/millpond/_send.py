@@ -21,7 +21,7 @@ from ._operation import Operation
 from ._options import Duration
 from ._records import Wire
 from ._sending.deferred import DeferredSend, Transaction
-from ._sending.deferred_handle import DeferredHandle
+from ._sending.deferred_handle import DeferredHandle, FixedIdHandle
 from ._sending.sql import call_in_transaction, for_schema, has_newer_schema, send_in_transaction
 from ._wire.json import encode
 from ._wire.names import check_id, new_id
@@ -69,6 +69,8 @@ class Sender:
     """Their name in a warning."""
     is_early: bool = False
     """Whether a read sends the jobs before the commit, which sends them again if this fails."""
+    has_fixed_ids: bool = False
+    """Whether its caller uses the jobs' own IDs, whatever the commit makes of them."""
 
     def __post_init__(self) -> None:
         if self.client.is_inline or self.client.connection.is_recorder:
@@ -118,8 +120,9 @@ class Sender:
 
     def _send_later(self, prepared: list[PreparedJob[R]], fields: list[Wire]) -> Operation[list[JobHandle[R]]]:
         yield from ()
+        kind = FixedIdHandle if self.has_fixed_ids else DeferredHandle
         handles: list[DeferredHandle[R]] = [
-            DeferredHandle(self.client, job.queue, sent["id"]) for job, sent in zip(prepared, fields, strict=True)
+            kind(self.client, job.queue, sent["id"]) for job, sent in zip(prepared, fields, strict=True)
         ]
         posted = list(map(_with_send_id, prepared, fields))
 

@@ -19,7 +19,12 @@ export interface Slot {
   holder: Record<string, unknown>
   field: string
   container: string | undefined
+  /** What is sent if the value cannot be encoded. Default: nothing. */
+  substitute?: unknown
 }
+
+/** Without any error, a failed step would be stored as completed. */
+const UNENCODED = { message: 'the codec could not encode the thrown value' }
 
 export function* slotsOf(body: unknown, container?: string): Generator<Slot> {
   if (Array.isArray(body)) {
@@ -45,7 +50,8 @@ export function* errorSlotsOf(body: unknown, kind: 'request' | 'response'): Gene
       if (CONTAINERS.has(field) || (field === 'result' && body.kind === 'call')) yield* errorSlotsOf(value, kind)
       else if ((field !== 'output' && field !== 'error') || value === null || typeof value === 'string') continue
       else if (isStoredError(value)) yield* propertiesOf(value)
-      else if (field === 'error' || kind === 'request') yield { holder: body, field, container: undefined }
+      else if (field === 'error' || kind === 'request')
+        yield { holder: body, field, container: undefined, substitute: UNENCODED }
     }
   }
 }

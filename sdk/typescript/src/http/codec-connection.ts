@@ -83,10 +83,10 @@ class CodecConnection implements Connection {
 
   /** Drops those that cannot be encoded in half of the request's time, because the error itself matters more. */
   async #encodeProperties(slots: Slot[], deadline: number): Promise<void> {
-    const encodings = slots.map(async ({ holder, field }) => {
+    const encodings = slots.map(async ({ holder, field, substitute }) => {
       const value = holder[field]
       if (isEnvelope(value)) return
-      holder[field] = undefined
+      holder[field] = substitute
       holder[field] = await seal(this.codec, field, JSON.stringify(value))
     })
     await until((now() + deadline) / 2, Promise.allSettled(encodings))

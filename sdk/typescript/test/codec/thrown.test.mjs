@@ -42,6 +42,19 @@ for (const [name, thrown] of Object.entries(THROWN)) {
   })
 }
 
+test('a step stays failed if the codec cannot encode what it throws', async (t) => {
+  const app = newApp(t, { codec: codecOf('a') })
+  const task = app.task(newName(), { retryLimit: 0, logFailures: false }, (_, job) =>
+    job.step('charge', () => Promise.reject({ status: 'unencodable' }))
+  )
+  await work(app)
+  const handle = await task.enqueue()
+  await assert.rejects(handle.result(), { code: 'job_failed' })
+  const [step] = await handle.steps()
+  const error = { message: 'the codec could not encode the thrown value' }
+  assert.deepEqual([step.state, step.error, (await handle.get()).output], ['failed', error, error])
+})
+
 test('the output of fail is encoded unless it is a message', async (t) => {
   const queue = newApp(t, { codec: codecOf('a') }).jobQueue(newName())
   const plain = newApp(t).jobQueue(queue.name)

@@ -140,7 +140,8 @@ impl Expected {
         if job.row.unblocked_at.is_some() && state.is_queued() {
             self.index(ordered(job, format_args!("unblocked/{}\u{1}", job.key())), job)?;
         }
-        if job.row.waits_for_key && job.policy == Policy::Exclusive && state.is_queued() {
+        if job.row.waits_for_key && job.policy == Policy::Exclusive && !job.row.detached && state.is_queued()
+        {
             self.index(ordered(job, "waiters/\u{1}"), job)?;
         }
         if job.row.report_bytes > 0 {

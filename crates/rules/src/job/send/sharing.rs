@@ -20,9 +20,12 @@ impl Job {
 
     /// Returns the entry of a child that waits for the empty key of an `exclusive` queue.
     pub(in crate::job) fn waiter_entry(&self) -> Option<JobKey> {
-        let is_waiter =
-            self.queue.policy == Policy::Exclusive && self.row.waits_for_key && self.state().is_queued();
+        let is_waiter = self.is_exclusive() && self.row.waits_for_key && self.state().is_queued();
         is_waiter.then(|| self.waiters_prefix().at(self.delivery.entered))
+    }
+
+    fn is_exclusive(&self) -> bool {
+        self.queue.policy == Policy::Exclusive && !self.row.detached
     }
 
     fn waiters_prefix(&self) -> JobKey {
@@ -60,7 +63,7 @@ impl Transaction<'_> {
 
     /// Refuses a job that would take the empty key ahead of a child that waits for it, which frequent sends could do forever.
     pub(in crate::job) fn earlier_waiter(&mut self, old: Option<&Job>, new: &Job) -> Step<Option<Refusal>> {
-        let needs_key = new.queue.policy == Policy::Exclusive
+        let needs_key = new.is_exclusive()
             && new.row.key.is_none()
             && new.state() <= JobState::Active
             && !new.row.waits_for_key;

@@ -99,6 +99,19 @@ async fn no_later_job_takes_the_empty_key_from_a_child_that_waits_for_it() {
 }
 
 #[tokio::test]
+async fn a_child_that_waited_before_a_change_of_policy_refuses_no_later_job() {
+    let jobs = with_policy("exclusive").await;
+    jobs.send(json!({ "data": "north" })).await;
+    call(&jobs, json!({ "data": "south" })).await;
+    jobs.apply(json!({ "options": { "policy": "standard" } })).await;
+    for _ in 0..2 {
+        jobs.finish_next("complete", 0).await;
+    }
+    jobs.apply(json!({ "options": { "policy": "exclusive" } })).await;
+    assert_eq!(jobs.try_send(json!({ "data": "east" })).await["created"], true);
+}
+
+#[tokio::test]
 async fn a_child_keeps_its_own_input_when_it_is_retried_or_released_beside_another_job() {
     let jobs = with_policy("exclusive").await;
     let (parent, child) = call(&jobs, json!({ "data": "south" })).await;

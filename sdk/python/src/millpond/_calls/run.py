@@ -24,8 +24,9 @@ def run_call(steps: Steps, lane: Lane, request: CallRequest) -> Operation[Any]:
     [call] = yield from steps.open(lane, "call", [request.name])
     try:
         _check_same_children(steps, call, len(request.jobs), digests)
+        if replay := call.replay | ({"digests": digests} if digests else {}):
+            fields["replay"] = replay
         if digests:
-            fields["replay"] = {"digests": digests}
             # A receipt replaces the replay data.
             call.replay["digests"] = replay_of(call.entry).get("digests", digests)
         if not request.detached:

@@ -27,18 +27,13 @@ class DeferredHandle(JobHandle[R_co]):
 
     def __repr__(self) -> str:
         """An error report must not send the job."""
-        return f"JobHandle(queue={self.queue!r}, id={self._known_id!r})"
+        return f"JobHandle(queue={self.queue!r}, id={vars(self)['id']!r})"
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, JobHandle) and (self.queue, self.id) == (other.queue, other.id)
 
     def __hash__(self) -> int:
         return super().__hash__()
-
-    @property
-    def _known_id(self) -> str:
-        """Sends nothing, so until the send it is the job's own ID."""
-        return str(vars(self)["id"])
 
     def _after(self, deferred: DeferredSend) -> Self:
         self._deferred = deferred
@@ -49,8 +44,8 @@ class DeferredHandle(JobHandle[R_co]):
             object.__setattr__(self, name, getattr(outcome, name))
 
 
-class DeferredFlowHandle(DeferredHandle[R_co]):
-    """A refusal fails the whole flow, so the `id` never changes, and reading it sends nothing."""
+class FixedIdHandle(DeferredHandle[R_co]):
+    """Its `id` never changes, so reading it sends nothing. A refusal fails a whole flow, and cancels a job sent in SQL."""
 
     __slots__ = ()
     _reads = ("_client", "created", "reason")

@@ -34,7 +34,6 @@ from .._options import Duration, ScheduleOptions, given, schedule_fields
 from .._queue_setup import QUEUE_DEFAULTS
 from .._records import Job, Wire
 from .._send import PreparedJob, Sender
-from .._sending.deferred_handle import DeferredHandle
 from .._steps.store import InlineSteps
 from .._warnings import warn_once
 from .._wire.names import check_id, new_id
@@ -133,13 +132,11 @@ class MillpondBackend(BaseTaskBackend):
         )
 
         def send() -> None:
-            sender = Sender(self.app._client).after(lambda _: True, f"a job of {task.module_path}")
+            sender = Sender(self.app._client, has_fixed_ids=True).after(lambda _: True, f"a job of {task.module_path}")
             if connection is None or not sender.transaction:
                 sender = Sender(self.app._client, connection)
             [handle] = run(sender.store([job]))
-            # A job that is written with the commit keeps its ID: a refusal stores it as cancelled.
-            id = handle._known_id if isinstance(handle, DeferredHandle) else handle.id
-            update(result, id=id, enqueued_at=timezone.now())
+            update(result, id=handle.id, enqueued_at=timezone.now())
             signals.task_enqueued.send(type(self), task_result=result)
             if sender.client.inline:
                 run(sender.run_inline([handle]))
