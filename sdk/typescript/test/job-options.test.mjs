@@ -34,6 +34,8 @@ describe('job options', () => {
       const object = type.isUnion() ? type.types.find(({ flags }) => flags & ts.TypeFlags.Object) : type
       const properties = new Map(object.getProperties().map((property) => [wireName(property), property]))
       const fields = new Map(fieldsOf(schema))
+      // The SDK sets these itself, so they are no options.
+      if (path === 'NewJob') assert.ok(fields.delete('declared_options') && fields.delete('send_id'))
       const paths = (map) => [...map.keys()].sort().map((name) => `${path}.${name}`)
       assert.deepEqual(paths(properties), paths(fields))
       for (const [name, field] of fields) {
