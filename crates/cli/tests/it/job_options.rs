@@ -17,7 +17,8 @@ fn assert_covered<T: Debug + Default>(component: &str, command: [&str; 2]) {
     // A round trip through JSON would prove nothing, because `NewJob` passes unknown fields on.
     let declared = format!("{:?}", T::default());
     let help = Ran::of(run(millpond().args(command).arg("-h"))).done();
-    for field in fields.keys() {
+    // The SDKs' tasks set these two themselves, so they are not options.
+    for field in fields.keys().filter(|field| !["declared_options", "send_id"].contains(&field.as_str())) {
         assert!(declared.contains(&format!(" {field}: ")), "{field} is missing from {declared}");
         let flag = format!("--{}", field.replace("annotations", "annotation").replace('_', "-"));
         let names = [flag, format!("[{}]", field.to_uppercase())];

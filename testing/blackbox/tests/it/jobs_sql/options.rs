@@ -230,7 +230,9 @@ fn a_retry_updates_each_option_that_sql_marks_as_declared_and_no_other() {
         let shown = world.job("q", &id);
         for name in names.clone() {
             let expected = if name == declared { &today } else { &sent };
-            assert_eq!(shown[name], expected[name], "{name}, with {declared} declared");
+            // A response omits `rerun_lost` when it is false.
+            let value = shown.get(name).cloned().unwrap_or(json!(false));
+            assert_eq!(value, expected[name], "{name}, with {declared} declared");
         }
     }
 }
