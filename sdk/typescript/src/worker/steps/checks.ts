@@ -12,6 +12,7 @@ import {
   TerminalError
 } from '../../base/errors.js'
 import { encode } from '../../base/exact-json.js'
+import { briefError, storedError } from '../../base/stored-error.js'
 import { wellFormedJson } from '../../base/well-formed.js'
 import { copy } from '../../send/outgoing.js'
 import { duration } from '../../wire/convert.js'
@@ -19,8 +20,10 @@ import { checkSchema, NAME_BYTES_MAX } from '../../wire/signals.js'
 import type { CallOptions, StepOptions, WaitOptions } from '../../wire/step-types.js'
 import { checkDelay, DELAY_MAX_MS } from '../delays.js'
 import { digestsOf } from './digests.js'
+import { snapshot } from './snapshot.js'
 import type { Children, ErrorClass } from './types.js'
 
+const SHOWN_ERROR_LENGTH_MAX = 16_000
 /** The server's limits. */
 const RESULT_BYTES_MAX = 1024 * 1024
 const RETRIES_MAX = 1_000_000
@@ -67,6 +70,13 @@ export function resultJson(result: unknown): string | undefined {
   if (bytes > RESULT_BYTES_MAX)
     throw new RangeError(`the result has ${bytes} bytes, and the limit is ${RESULT_BYTES_MAX}`)
   return json
+}
+
+/** Returns an error as a job's list of steps shows it. */
+export function shownError(error: unknown): object {
+  const stored = storedError(error)
+  if (JSON.stringify(stored).length <= SHOWN_ERROR_LENGTH_MAX && snapshot(stored)) return stored
+  return briefError(stored) ?? { message: 'the thrown value is too large to show' }
 }
 
 export function sleepMs(until: number | Date): number {

@@ -45,7 +45,7 @@ export async function sendChildren(runner: StepRunner, call: Call, children: Chi
         runner.forget(call)
         return false
       }
-    } while (!runner.mustStop)
+    } while (!runner.rules.mustStop)
     runner.decline(call)
   } catch (error) {
     if (!(error instanceof SnoozeError)) throw error

@@ -1,34 +1,16 @@
 /** What the end of a handler means for the steps that have failed. */
 
 import { TerminalError } from '../../base/errors.js'
-import { errorsIn, fieldOf } from '../../base/stored-error.js'
+import { fieldOf } from '../../base/stored-error.js'
 import { SnoozeError } from '../delays.js'
 import type { StepFailure } from '../settlement.js'
 import { numbersOf, type Call } from './call.js'
 import type { StepRunner } from './runner.js'
-import type { StepKey, Write } from './types.js'
+import type { Write } from './types.js'
 
 const CAUGHT_STEPS_MAX = 100
 const CAUGHT_REMEDY =
   'a retry replays the failures of these steps; to run them again, throw their errors in an AggregateError or as a cause'
-const FUTILE_SNOOZES_MAX = 100
-/** Counts them across workers. It is stored as a superseded failure, the only kind of step that can be rewritten. */
-const SNOOZE_COUNTER: StepKey = { kind: 'run', name: 'snooze after a caught failure', occurrence: 1 }
-
-/** Returns the calls whose errors the handler passes on by throwing `reason`. */
-export function passedOn({ failed, origins, sequence }: StepRunner, reason: unknown): Call[] {
-  const passed = errorsIn(reason, origins).flatMap((error) => origins.get(error) ?? [])
-  // An error that quotes a step's message wraps it too, unless it came from other I/O, which can fail with the same text.
-  const text = fieldOf(reason, 'message')
-  if (passed.length > 0 || !sequence.current || typeof text !== 'string') return passed
-  const quoted = failed.findLast((call) => {
-    // The handler has dealt with this failure, and moved on to other I/O.
-    if (call.hasReaction && !sequence.current?.stemsFrom(call)) return false
-    const message = fieldOf(call.failure?.error, 'message')
-    return typeof message === 'string' && message !== '' && text.endsWith(`: ${message}`)
-  })
-  return quoted ? [quoted] : []
-}
 
 /** Stores the failures that a handler has survived, so that they are shown. `open` has the calls that never ended. */
 export async function endReturned(runner: StepRunner, open: Call[]): Promise<void> {
@@ -39,50 +21,16 @@ export async function endReturned(runner: StepRunner, open: Call[]): Promise<voi
   if (runner.unsaved.hasFailureOrLoser) await storeIfPossible(runner, () => runner.unsaved.save())
 }
 
-/**
- * Fails a job that keeps snoozing in direct reaction to a replayed failure, which no later run changes. Running the step
- * again could add its effect to that of a fallback. `last` is the call to whose outcome the handler was reacting.
- */
-export async function limitSnoozes(runner: StepRunner, last: Call): Promise<void> {
-  const { failed, history, journal } = runner
-  const caught = failed.findLast((call) => call.failure?.replayed && !call.stored?.final && last.stemsFrom(call))
-  if (!caught || runner.hasRunStep || runner.hasAdvanced) return
-  if ([...last.path(), last].some((call) => call.isSleepOrWait && call.stemsFrom(caught))) return
-  const counter = history.find(SNOOZE_COUNTER)
-  const earlier = counter?.replay?.snoozes
-  const count = earlier?.order === history.lastOrder ? earlier.count + 1 : 1
-  const problem = `the job keeps snoozing after the caught failure of ${caught.label}, which does not run again`
-  const remedy = 'pass its error as the cause of the SnoozeError, or throw an unrelated snooze inside a step'
-  const message = `${problem}; ${remedy}`
-  await storeIfPossible(runner, () =>
-    journal.store({
-      ...SNOOZE_COUNTER,
-      error: { message },
-      tries: (counter?.tries ?? 0) + 1,
-      // A manual retry starts from 0.
-      replay: { snoozes: { count: count % FUTILE_SNOOZES_MAX, order: history.lastOrder } },
-      retry: true,
-      retryDelayMs: 0
-    })
-  )
-  if (count === FUTILE_SNOOZES_MAX) throw new TerminalError(message, { cause: caught.failure?.error })
-}
-
 /** Decides which steps run again after the handler has thrown. With `isFree`, they do so without using an attempt. */
 export async function endThrown(
   runner: StepRunner,
   reason: unknown,
-  passed: Call[]
+  passed: Call[],
+  last?: Call
 ): Promise<StepFailure & { isFree: boolean }> {
   const { unsaved } = runner
-  const misread = passed.find(
-    (call) => call.failure?.replayed?.hasClass === false && runner.history.lacksReactionTo(call)
-  )
-  if (misread) {
-    // Running the step again could add its effect to that of its fallback.
-    const problem = `the handler has passed on the stored error of ${misread.label}, which an earlier run handled`
-    throw new TerminalError(`${problem}; add its class to the option errors, and retry the job`, { cause: reason })
-  }
+  const checking = runner.rules.checkThrown(reason, passed, last)
+  if (checking) await checking
   const isSnooze = reason instanceof SnoozeError
   if (isSnooze) keepOtherHolds(runner, reason)
   // Only a manual retry runs a child again.
@@ -177,7 +125,7 @@ async function storeForRetry({ unsaved }: StepRunner, call: Call, write: Write):
 }
 
 /** Nothing depends on these writes, so they must not replace the handler's outcome. */
-async function storeIfPossible({ journal }: StepRunner, store: () => Promise<unknown> | undefined): Promise<void> {
+export async function storeIfPossible({ journal }: StepRunner, store: () => unknown): Promise<void> {
   if (!journal.isWritable) return
   try {
     await store()

@@ -1,4 +1,4 @@
-/** Runs a handler with its steps. A job that uses none gets no runner and no journal. */
+/** Runs a handler with its steps, and chooses their rules. A job that uses none gets no runner and no journal. */
 
 import { callerNames } from '../../base/callers.js'
 import { checkFunction, invalidField, isObject } from '../../base/errors.js'
@@ -7,11 +7,11 @@ import { isPromise } from '../../wire/schema.js'
 import { checkName, declaredSchema } from '../../wire/signals.js'
 import type { CallOptions, Steps, WaitOptions, Waits } from '../../wire/step-types.js'
 import type { Origin } from '../chunks.js'
-import { SnoozeError } from '../delays.js'
 import type { StepFailure } from '../settlement.js'
 import type { Call } from './call.js'
 import { checked, checkStepOptions, childrenOf, sleepForMs, sleepMs, sleepUntilMs, waitMs } from './checks.js'
-import { endReturned, endThrown, limitSnoozes, passedOn } from './ending.js'
+import { endReturned, endThrown } from './ending.js'
+import { InferredRules } from './inferred/rules.js'
 import { Race } from './race.js'
 import { enclosingStep, isInStep, RunSteps } from './run-step.js'
 import { StepRunner } from './runner.js'
@@ -178,7 +178,7 @@ export class HandlerSteps {
   #open(): Parts {
     if (this.#parts) return this.#parts
     const leave = () => this.#end({ status: 'fulfilled', value: undefined })
-    const runner = new StepRunner(this.#openJournal(), this.#stored, this.settings ?? {}, leave)
+    const runner = new StepRunner(this.#openJournal(), this.#stored, this.settings ?? {}, InferredRules, leave)
     runner.unsaved.input = this.#inputWrite()
     this.#parts = { runner, runs: new RunSteps(runner), waits: new WaitSteps(runner) }
     return this.#parts
@@ -229,7 +229,7 @@ export class HandlerSteps {
         throw invalidField('branches', branches, 'an array or object of one or more promises')
       })
     }
-    runner.expectPending()
+    runner.rules.noteFeature('race')
     const keys = Array.isArray(branches) ? undefined : Object.keys(branches as object)
     const warn = (index: number) => {
       if (!runner.hasAdvanced && !runner.hasRunStep) return
@@ -246,7 +246,7 @@ export class HandlerSteps {
       const reason: unknown = outcome.status === 'rejected' && outcome.reason
       const hasUnwound = suspension.unwinds && errorsIn(reason).includes(suspension.reason)
       // While the job is still held, a step's error fails its attempt instead.
-      if (this.#resolve && passedOn(runner, reason).length > 0) suspension.close()
+      if (this.#resolve && runner.rules.passedOn(reason).length > 0) suspension.close()
       else if (!hasUnwound) suspension.noteActivity('the end of the handler')
     }
     this.#end(outcome)
@@ -261,14 +261,14 @@ export class HandlerSteps {
   async #finish(outcome: PromiseSettledResult<unknown>): Promise<unknown> {
     const runner = this.#parts?.runner
     if (!runner) throw (outcome as PromiseRejectedResult).reason
-    const passed = outcome.status === 'rejected' ? passedOn(runner, outcome.reason) : []
+    const passed = outcome.status === 'rejected' ? runner.rules.passedOn(outcome.reason) : []
     const last = runner.sequence.current
     const open = await runner.drain(outcome.status === 'fulfilled', passed)
     const { state, journal } = runner
     if (state.name === 'halted' && !state.yieldsToStepError) throw state.reason
     if (state.name === 'halted' && !(outcome.status === 'rejected' && runner.origins.has(outcome.reason))) {
       // The refusal of a repeat overrules the handler's reaction to it. Its cause is the error of the step to retry.
-      const failure = await endThrown(runner, state.reason, passedOn(runner, state.reason))
+      const failure = await endThrown(runner, state.reason, runner.rules.passedOn(state.reason))
       journal.blame?.(state.reason, { ...failure, isRefusedRepeat: true })
       throw state.reason
     }
@@ -279,8 +279,7 @@ export class HandlerSteps {
       return outcome.value
     }
     journal.undecide()
-    if (outcome.reason instanceof SnoozeError && passed.length === 0 && last) await limitSnoozes(runner, last)
-    const failure = await endThrown(runner, outcome.reason, passed)
+    const failure = await endThrown(runner, outcome.reason, passed, last)
     if (failure.isFree) return journal.decide(outcome.reason, { stepFailure: failure })
     this.failure = failure
     throw outcome.reason

@@ -7,8 +7,9 @@ import { hasCode, MillpondError } from '../../base/errors.js'
 import { Call, numbersOf, type Failure } from './call.js'
 import { History } from './history.js'
 import { Parked } from './parked.js'
+import type { StepRules } from './rules.js'
 import { Sequence } from './sequence.js'
-import { hasSiblings, ignoreUnhandledSuspensions, RECHECK_MS, Suspension } from './suspension.js'
+import { ignoreUnhandledSuspensions, RECHECK_MS, Suspension } from './suspension.js'
 import type { Journal, StepKey, StepSettings, StoredJournal, Write } from './types.js'
 import { Unsaved } from './unsaved.js'
 
@@ -26,11 +27,14 @@ export type RunnerState =
   | { name: 'suspended'; suspension: Suspension }
   | { name: 'halted'; reason: unknown; yieldsToStepError: boolean }
 
+type RulesClass = new (runner: StepRunner) => StepRules
+
 export type Outcome = { value: unknown; errors?: unknown[] } | Failure
 
 export class StepRunner {
   readonly journal: Journal
   readonly settings: StepSettings
+  readonly rules: StepRules
   readonly history: History
   readonly sequence: Sequence
   readonly unsaved: Unsaved
@@ -65,8 +69,6 @@ export class StepRunner {
   #idle: { timer?: NodeJS.Timeout } | undefined
   /** The position at which the handler last awaited a call. */
   #awaitedAt = 0
-  /** What the handler's calls so far say about it. One that was written for version 0.4 relies on `finally`. */
-  #style: 'unknown' | 'pending' | 'unwinding' = 'unknown'
   /** Set once the handler has ended. */
   #onDrained: (() => void) | undefined
   #hasThrown = false
@@ -75,7 +77,7 @@ export class StepRunner {
   readonly #late: Call[] = []
   #refusedCalls = 0
 
-  constructor(journal: Journal, stored: StoredJournal, settings: StepSettings, leave: () => void) {
+  constructor(journal: Journal, stored: StoredJournal, settings: StepSettings, Rules: RulesClass, leave: () => void) {
     this.journal = journal
     this.settings = settings
     this.#lingerMs = stored.lingerMs ?? 0
@@ -89,7 +91,8 @@ export class StepRunner {
     })
     this.unsaved = new Unsaved(journal)
     this.parked = new Parked(journal, this.sequence)
-    if (settings.signals) this.expectPending()
+    this.rules = new Rules(this)
+    if (settings.signals) this.rules.noteFeature('signals')
   }
 
   get state(): RunnerState {
@@ -113,16 +116,6 @@ export class StepRunner {
     return this.isReplaying || this.history.hasUncalled
   }
 
-  /** Whether the next step is left to another worker. A handler that this would unwind, through `catch`, goes on. */
-  get mustStop(): boolean {
-    return (this.journal.stopProgress ?? -1) >= (this.#style === 'pending' ? 0 : 1)
-  }
-
-  /** Notes that the handler uses a feature with which a suspension leaves its promises pending. */
-  expectPending(): void {
-    if (this.#style === 'unknown') this.#style = 'pending'
-  }
-
   /** Makes a call. `prepare` checks its arguments, and returns what works it once it is numbered. */
   call(kind: StepKey['kind'], name: string, unwinds: boolean, prepare: (call: Call) => () => Promise<void>) {
     const call = new Call(kind, name, unwinds, this.#onAwaited)
@@ -133,8 +126,7 @@ export class StepRunner {
     call.previous = this.#lastDelivered
     call.position = position
     this.unsaved.noteDependent()
-    if (unwinds) this.#style = 'unwinding'
-    else if (kind !== 'run') this.expectPending()
+    if (kind !== 'run') this.rules.noteFeature(unwinds ? 'unwinding_wait' : 'wait')
     try {
       this.journal.throwIfEnded()
       const work = prepare(call)
@@ -346,7 +338,8 @@ export class StepRunner {
     // A timeout stays unsaved if it can, so that a manual retry waits again.
     if (this.#idle === idle && (this.hasAdvanced || this.unsaved.hasFailureOrLoser)) await this.unsaved.save()
     const mayBeEarly =
-      this.hasAdvanced && (this.#awaitedAt < this.sequence.position || (await hasSiblings(this.parked.calls)))
+      this.hasAdvanced &&
+      (this.#awaitedAt < this.sequence.position || (await this.rules.hasSiblings(this.parked.calls)))
     if (this.#idle !== idle) return
     if (!this.journal.skipTime) return this.#suspend(mayBeEarly ? RECHECK_MS : undefined)
     if (this.#declined.size > 0) throw [...this.#declined.values()][0]
@@ -357,8 +350,8 @@ export class StepRunner {
   #suspend(resumeAfterMs?: number): void {
     const parked = this.parked.clear()
     const awaited = [...parked, ...this.#declined.keys()].filter(({ isAwaited }) => isAwaited)
-    const unwound = awaited.filter((call) => call.unwinds || (call.kind === 'run' && this.#style !== 'pending'))
-    const unwinds = unwound.length > 0 || (this.#declined.size > 0 && this.#style !== 'pending')
+    const unwound = awaited.filter((call) => call.unwinds || (call.kind === 'run' && this.rules.unwindsSteps))
+    const unwinds = unwound.length > 0 || (this.#declined.size > 0 && this.rules.unwindsSteps)
     const suspension = new Suspension(this.journal, this.#lingerMs, unwinds)
     const { reason } = suspension
     this.#state = { name: 'suspended', suspension }

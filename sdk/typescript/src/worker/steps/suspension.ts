@@ -5,14 +5,12 @@
 
 import { endOfTick, now } from '../../base/clock.js'
 import { messageOf } from '../../base/errors.js'
-import { errorsIn, fieldOf } from '../../base/stored-error.js'
-import type { Call, Reaction } from './call.js'
+import { errorsIn } from '../../base/stored-error.js'
 import { SuspendedError } from './errors.js'
 import type { Journal } from './types.js'
 
 /** A job that may have such a branch runs once more after this long, in case its worker ends before the wake. */
 export const RECHECK_MS = 60_000
-const FRAMES_MAX = 100
 const LINGER_MARGIN_MS = 1000
 /** A branch that still ends with each abort of the signal, after this long, waits for nothing else. */
 const ABORTED_LINGER_MAX_MS = 30_000
@@ -80,34 +78,4 @@ export function ignoreUnhandledSuspensions(stopReason?: Error): void {
     errorsIn(reason).some((error) => error instanceof SuspendedError || stopReasons.has(error as Error))
   ignoringEmit = (...args: unknown[]) => isIgnored(args) || emit(...args)
   Reflect.set(process, 'emit', ignoringEmit)
-}
-
-/** Returns whether one of these calls is in a branch of `Promise.all` or the like. */
-export async function hasSiblings(calls: Call[]): Promise<boolean> {
-  for (const reaction of calls.flatMap(({ reactions }) => reactions)) {
-    if (/async Promise\.(all|any)/.test(await asyncStackOf(reaction))) return true
-  }
-  return false
-}
-
-/** Returns whether a call is in a branch of a `Promise.all` that nothing awaits any more. */
-export async function hasOutlivedGroup({ reactions }: Call): Promise<boolean> {
-  const stacks = await Promise.all(reactions.map(asyncStackOf))
-  return stacks.length > 0 && stacks.every((stack) => /async Promise\.all \(index \d+\)$/.test(stack))
-}
-
-/** V8's async stack trace lists what awaits the running function. The probe never ends, so `reaction` is not called. */
-function asyncStackOf(reaction: Reaction): Promise<string> {
-  return new Promise((resolve) => {
-    const probe = async (): Promise<never> => {
-      await Promise.resolve()
-      const { stackTraceLimit } = Error
-      Reflect.set(Error, 'stackTraceLimit', FRAMES_MAX)
-      const error = new Error()
-      Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
-      resolve(String(fieldOf(error, 'stack')))
-      return new Promise(() => {})
-    }
-    void probe().then(reaction)
-  })
 }

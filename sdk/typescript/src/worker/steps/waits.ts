@@ -23,8 +23,6 @@ export class WaitSteps {
   readonly #cancelling = new Set<Call>()
   /** The waits that are being worked. A race removes its losers, and one that is awaited again gets a new entry. */
   readonly #current = new Map<Call, Wait>()
-  /** The latest wait for each signal. */
-  readonly #latest = new Map<string, Call>()
 
   constructor(runner: StepRunner) {
     this.#runner = runner
@@ -36,7 +34,7 @@ export class WaitSteps {
     this.#current.set(call, wait)
     call.onLost = () => this.#cancel(call)
     const isCurrent = () => this.#current.get(call) === wait
-    if (call.kind === 'wait') this.#warnIfShadowed(call)
+    if (call.kind === 'wait') runner.rules.warnIfSuspect(call)
     if (wait.children) checkSameChildren(runner.journal, call, wait.children)
     const received = runner.history.orderOf(call.stored)
     if (received !== undefined) {
@@ -121,16 +119,6 @@ export class WaitSteps {
     call.stored = await this.#runner.journal.store(call.write({ number: call.stored?.number, cancel: true }))
     this.#cancelling.delete(call)
     if (!call.stored) throw needsNewerServer(call.name, 'job.race')
-  }
-
-  #warnIfShadowed(call: Call): void {
-    const earlier = this.#latest.get(call.name)
-    this.#latest.set(call.name, call)
-    if (call.stored || earlier?.state !== 'open' || earlier === call || earlier.hasLost) return
-    // The loser of a race began together with a call that has ended.
-    if (!this.#runner.answeredPositions.has(earlier.position)) return
-    const remedy = 'to end a wait that loses a race, pass it to job.race and to nothing else'
-    this.#runner.journal.warn(`${call.label} began beside an earlier one, which gets the next signal; ${remedy}`)
   }
 }
 

@@ -1,9 +1,9 @@
 /** What JSON drops from a step's result without an error, such as a `Response`'s status. Reading it fails by name. */
 
-import { isObject } from '../../base/errors.js'
-import { fieldOf, isError } from '../../base/stored-error.js'
-import { isPlain, ownField } from './snapshot.js'
-import type { Loss } from './types.js'
+import { isObject } from '../../../base/errors.js'
+import { fieldOf, isError } from '../../../base/stored-error.js'
+import { isPlain, ownField } from '../snapshot.js'
+import type { Loss } from '../types.js'
 
 const LOSSES_MAX = 100
 

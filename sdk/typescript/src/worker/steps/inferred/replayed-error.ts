@@ -2,13 +2,13 @@
 
 import { types } from 'node:util'
 
-import { isObject, MillpondError, TerminalError } from '../../base/errors.js'
-import { briefError, errorsIn, fieldOf, isError, redact, REDACTED, storedError } from '../../base/stored-error.js'
-import { RetryAfterError, SnoozeError } from '../delays.js'
+import { isObject, MillpondError, TerminalError } from '../../../base/errors.js'
+import { errorsIn, fieldOf, isError, redact, REDACTED } from '../../../base/stored-error.js'
+import { RetryAfterError, SnoozeError } from '../../delays.js'
 import { awaitClass } from './late-class.js'
 import { className, inheritedNames, onRead, prototypesOf } from './losses.js'
-import { isPlain, mapValues, restore, snapshot } from './snapshot.js'
-import type { ErrorClass, Journal } from './types.js'
+import { isPlain, mapValues, restore, snapshot } from '../snapshot.js'
+import type { ErrorClass, Journal } from '../types.js'
 
 /** The field with the names of an error's classes, its own first. */
 const CLASSES = '$classes'
@@ -36,13 +36,6 @@ const BUILT_IN = prototypesByName([...STANDARD, MillpondError, TerminalError, Re
 /** The prototypes of what steps have thrown in this process, and those that it has warned about, by queue and classes. */
 const learned = new Map<string, object>()
 const reported = new Set<string>()
-
-/** Returns an error as a job's list of steps shows it. */
-export function shownError(error: unknown): object {
-  const stored = storedError(error)
-  if (JSON.stringify(stored).length <= FIELD_LENGTH_MAX && snapshot(stored)) return stored
-  return briefError(stored) ?? { message: 'the thrown value is too large to show' }
-}
 
 /** Returns a bounded copy of what was thrown, without credentials. */
 export function errorSnapshot(thrown: unknown): unknown {

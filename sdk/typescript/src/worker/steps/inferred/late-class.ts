@@ -4,7 +4,7 @@
  * installed on first need and changes the result only for these errors.
  */
 
-import { isObject } from '../../base/errors.js'
+import { isObject } from '../../../base/errors.js'
 import { className, prototypesOf } from './losses.js'
 
 /** The names of the classes that each such error had, its own first. */
