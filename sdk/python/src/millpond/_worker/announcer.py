@@ -13,7 +13,8 @@ from .._errors import JobFailedError, MillpondError, TaskTimeout
 from .._events import EVENTS_OF, CompletedEvent, FailureEvent, event_after
 from .._integrations import sentry
 from .._records import Wire
-from .leases import Lease, Leases
+from .lease import Lease
+from .leases import Leases
 from .link import Link
 
 
@@ -23,9 +24,9 @@ class Announcer:
         """The events that their own process cannot take, normally because it has ended."""
         self._link = link
         self._pending: dict[str, asyncio.Event] = {}
-        """By job ID, the end of its latest event."""
+        """By job ID, a flag that is set once the listeners of the job's latest event have returned."""
         self._current: dict[str, asyncio.Event] = {}
-        """By job ID, the end of the event that is with a process or among the orphans."""
+        """By job ID, that flag for the event that is with a process or among the orphans."""
         leases.on_substitute = self._follow_substitute
 
     @property
@@ -33,11 +34,12 @@ class Announcer:
         return not self.orphans and not self._pending
 
     def follow(self, lease: Lease, deliver: Callable[[Wire | None], bool], *, is_reported: bool) -> None:
-        """Passes the lease's event to `deliver`, which returns whether it took it. `is_reported` refers to Sentry."""
+        """Offers the event to `deliver`, which returns whether it took it. `is_reported`: Sentry has the failure."""
         id = lease.job["id"]
-        earlier, done = self._pending.get(id), asyncio.Event()
+        earlier = self._pending.get(id)
+        done = asyncio.Event()
         self._pending[id] = done
-        lease.was_stored = was_stored = asyncio.get_running_loop().create_future()
+        was_stored = lease.expect_confirmation()
 
         async def announce() -> None:
             name = await self._event_name(lease, await was_stored)
@@ -66,14 +68,14 @@ class Announcer:
             self.follow(lease, lambda _: False, is_reported=False)
 
     async def _event_name(self, lease: Lease, was_stored: bool) -> EventName | None:
-        if lease.verb == "release" or not (was_stored or lease.uncertain):
+        if lease.verb == "release" or not (was_stored or lease.is_uncertain):
             return None
         if was_stored and (lease.verb != "fail" or lease.is_refunded):
             return EVENTS_OF[lease.verb][0]
         try:
             job = await self._link.persist(lambda: self._link.get(f"/jobQueues/{lease.queue}/jobs/{lease.job['id']}"))
         except MillpondError:
-            # A job that is deleted so soon has ended.
+            # Only a finished job is deleted this soon, so a stored failure was its last.
             return "failed" if was_stored else None
         return event_after(lease.verb, lease.job, job) if was_stored or _shows_settlement(job, lease) else None
 

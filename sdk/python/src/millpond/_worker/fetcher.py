@@ -1,6 +1,7 @@
 """Fetches jobs for free slots, taking the queues in turn, and sends completions in the same requests.
 
-Every fetch has a new number. One whose outcome is unknown is abandoned, so that its jobs use no attempt.
+Every fetch has a new number. If its response is lost, the worker reports that number as abandoned, and the server
+releases the jobs without using an attempt.
 """
 
 import functools
@@ -16,7 +17,8 @@ from .._operation import arun
 from .._options import duration, parse_duration
 from .._records import Wire
 from .._tasks.execution import FETCH_FIELDS
-from .leases import GRACE, Lease, Leases, take_batch
+from .lease import GRACE, Lease
+from .leases import Leases, take_batch
 from .link import Link
 from .pool import Pool
 from .settings import logger
@@ -70,7 +72,7 @@ class Fetcher:
         wanted = {source for source in idle if free > 0 and not source.is_ready and not completions[source.name]}
         self._watcher.cover(self.sources, wanted, free)
         if self._leases.is_storing_hold:
-            # A fetch could overtake it, also from another queue with the same limit.
+            # A fetch could arrive before the hold, and lease jobs of any queue that shares the held limit.
             free = 0
         for source in idle:
             completed = completions[source.name]
@@ -78,7 +80,8 @@ class Fetcher:
             if is_due and (count := min(free, self._room(source), JOBS_PER_REQUEST)) > 0:
                 free -= count
                 self._reserved += count
-                source.is_fetching, source.is_ready = True, False
+                source.is_fetching = True
+                source.is_ready = False
                 self.sources.remove(source)
                 self.sources.append(source)
                 self._link.spawn(self._fetch(source, count, take_batch(completed)))
@@ -108,8 +111,9 @@ class Fetcher:
             )
         except MillpondError as error:
             source.least_timeout = min(2 * (now() - sent_at), _TIMEOUT_MAX)
-            for lease in completed:
-                lease.uncertain = error.effect == "unknown"
+            if error.effect == "unknown":
+                for lease in completed:
+                    lease.note_lost_response()
             if completed:
                 self._leases.send("complete", completed)
             await self._on_failure(source, error, body.get("fetch_number"), bool(completed))
@@ -133,9 +137,10 @@ class Fetcher:
     async def _on_failure(
         self, source: Source, error: MillpondError, number: int | None, had_completions: bool
     ) -> None:
-        source.is_ready, source.retry_at = True, now() + retry_pause(error)
+        source.is_ready = True
+        source.retry_at = now() + retry_pause(error)
         source.failed_fetches.add(f"cannot fetch from {source.name}: {error}")
-        # Abandoning is a write, which a full disk must be spared.
+        # Abandoning a fetch is a write, so it is skipped if the fetch leased nothing, as on a full disk.
         leased_nothing = error.effect == "none" and ((error.status or 0) < 500 or error.code == "storage_full")
         if number is not None and not leased_nothing:
             if not self._abandoned:

@@ -16,12 +16,11 @@ from .._options import parse_duration
 from .._records import Wire
 from .._tasks.execution import Settlement, failure, settle_request
 from .._tasks.holds import hold_requests, warn_of_refused_hold
+from .lease import GRACE, Lease, lease_key
 from .link import Link
-from .reporter import Reporter
 from .settings import logger
 
-GRACE = 20.0
-"""How long a lease outlasts its job's timeout, so that the task is stopped before its retry can start."""
+__all__ = ["GRACE", "Lease", "Leases", "lease_length", "take_batch"]
 
 _TOUCH_TIMEOUT_MIN = 1.0
 # Below the default limit of nginx.
@@ -41,59 +40,6 @@ def lease_length(options: Wire) -> float:
     return min(parse_duration(options["expire_in"]) + GRACE, parse_duration(options.get("heartbeat", "inf")))
 
 
-def _key(job: Wire) -> tuple[str, str, str]:
-    return job["queue"], job["id"], job["lease_generation"]
-
-
-class Lease:
-    def __init__(self, job: Wire, fetched_at: float) -> None:
-        self.job = job
-        self.key = _key(job)
-        self.queue: str = job["queue"]
-        self.fence = {"id": job["id"], "lease_generation": job["lease_generation"]}
-        self.timeout = parse_duration(job["expire_in"])
-        self.heartbeat = parse_duration(job.get("heartbeat", "inf"))
-        self.expires_at = fetched_at + self.timeout + GRACE
-        self.length = min(self.timeout + GRACE, self.heartbeat)
-        self.certain_until = fetched_at + self.length
-        self.touch_at = fetched_at + self.heartbeat / 3
-        self.is_open = True
-        """False once it is lost or its settlement has begun."""
-        self.on_lost: Callable[[str], None] | None = None
-        """Stops the task, given the cause. It is set only while the task may be running."""
-        self.reporter: Reporter | None = None
-        self.duration = 0.0
-        """How long its task ran."""
-        self.verb = ""
-        self.entry: Wire = {}
-        """Its part of the settlement's request, with about `size` bytes."""
-        self.size = 0
-        self.uncertain = False
-        """Whether an earlier try may have stored the settlement."""
-        self.was_stored: asyncio.Future[bool] | None = None
-        """If set, it learns whether the server has confirmed the settlement."""
-        self.completion: Wire | None = None
-        """The fields of the completion in its task's own transaction, which may yet commit or roll back."""
-        self.is_committed = False
-        self.is_refunded = False
-        """Whether its failure has used no retry, because of a circuit breaker."""
-        self.locked_count = 0
-        """How often that transaction's lock has kept its settlement from being stored."""
-
-    @property
-    def can_run_again(self) -> bool:
-        """Only a release shows whether its transaction has committed, and makes the server discard its chunks."""
-        return self.completion is None and not (self.reporter and self.reporter.has_emitted)
-
-    def note_commit(self, completion: Wire | None) -> None:
-        self.completion = completion
-
-    def adopt_commit(self) -> None:
-        self.is_committed = True
-        self.verb = "complete"
-        self.entry = self.fence | (self.completion or {})
-
-
 def take_batch(waiting: deque[Lease]) -> list[Lease]:
     batch: list[Lease] = []
     size = 0
@@ -107,11 +53,11 @@ class Leases:
     def __init__(self, link: Link, wake: Callable[[], None]) -> None:
         self.held: dict[tuple[str, str, str], Lease] = {}
         self.stopping: list[Lease] = []
-        """Leases that have ended before their task or their last report. The server starts nothing in their place."""
+        """Revoked leases whose task or last report is unfinished. Their jobs keep their keys and count for limits."""
         self.outlasted: dict[int, Lease] = {}
-        """By slot, those that were settled while their task could still work. Their clean-up waits for it."""
+        """By slot, the leases that were settled while their task could still run. Their clean-up waits for it."""
         self.completions: defaultdict[str, deque[Lease]] = defaultdict(deque)
-        """By queue, those that can go with its next fetch."""
+        """By queue, the completions that can be sent with its next fetch."""
         self.on_substitute: Callable[[Lease], None] = lambda _: None
         """Called when a failure replaces a settlement that the server has refused."""
         self._link = link
@@ -119,7 +65,7 @@ class Leases:
         self._waiting: dict[tuple[str, str], deque[Lease]] = {}
         self._cancelled_early: dict[tuple[str, str, str], bool] = {}
         self._holds: dict[str, asyncio.Event] = {}
-        """By request, the end of each hold that is being stored."""
+        """For each hold request in flight, an event that is set when it ends."""
 
     @property
     def is_storing_hold(self) -> bool:
@@ -129,7 +75,7 @@ class Leases:
         # A job that is delivered again has lost its earlier lease. A heartbeat's response has only IDs, so it could not
         # tell the two apart.
         delivered = {(job["queue"], job["id"]) for job in jobs}
-        for earlier in [lease for key, lease in self.held.items() if lease.is_open and key[:2] in delivered]:
+        for earlier in [lease for key, lease in self.held.items() if key[:2] in delivered and lease.is_open]:
             _warn_of_loss(earlier)
             self._lose(earlier, _LOST)
         fetched = [Lease(job, fetched_at) for job in jobs]
@@ -138,20 +84,19 @@ class Leases:
         return list(leases.values())
 
     def cancel(self, job: Wire) -> None:
-        if lease := self.held.get(_key(job)):
+        if lease := self.held.get(lease_key(job)):
             cause = _CAUSES.get(job.get("reason", "cancelled"), _LOST)
             logger.info("%s %s", describe(lease.job), cause)
             self._lose(lease, cause)
             return
         # A cancellation can arrive before the response to its fetch.
-        self._cancelled_early[_key(job)] = True
+        self._cancelled_early[lease_key(job)] = True
         if len(self._cancelled_early) > _EARLY_CANCELLATIONS_MAX:
             del self._cancelled_early[next(iter(self._cancelled_early))]
 
     def report(self, lease: Lease, kind: str, value: object) -> None:
         """Also applies after the lease has ended, because the server stores reports after another client's abort."""
-        lease.reporter = lease.reporter or Reporter(self._link, lease.queue, lease.fence)
-        lease.reporter.add(kind, value)
+        lease.report(self._link, kind, value)
 
     def flush_reports(self, lease: Lease, on_noted: Callable[[], None]) -> None:
         """Calls `on_noted` once the job's reports so far are stored."""
@@ -172,18 +117,18 @@ class Leases:
             self._wake()
 
     def count_running(self, queue: str) -> int:
-        running = [*(lease for lease in self.held.values() if lease.is_open), *self.stopping]
-        return sum(lease.queue == queue for lease in running)
+        running = [lease for lease in self.held.values() if lease.queue == queue and lease.is_open]
+        return len(running) + sum(lease.queue == queue for lease in self.stopping)
 
     def settle(self, lease: Lease, settlement: Settlement, size: int = 0) -> None:
         """Takes a lease whose task has ended or will not start. A lost lease has only its last report to store."""
-        was_running, lease.on_lost = lease.on_lost is not None, None
+        was_running = lease.on_lost is not None
+        lease.notify_on_loss(None)
         if not lease.is_open:
             if was_running:
                 self._link.spawn(self._finish_stopping(lease))
             return
-        lease.is_open = False
-        lease.verb, lease.entry, lease.size = settlement.verb, lease.fence | settlement.fields, size
+        lease.begin_settlement(settlement, size)
         holds = [self._store_hold(lease.job, *request) for request in hold_requests(lease.job, settlement)]
         if lease.reporter or holds:
             self._link.spawn(self._prepare_and_send(lease, holds))
@@ -206,7 +151,7 @@ class Leases:
         for lease in leases:
             was_stored = lease.job["id"] in stored
             if lease.job["id"] in refunded_ids:
-                lease.is_refunded = True
+                lease.note_refund()
                 logger.info("%s runs again without using a retry, because of an outage", describe(lease.job))
             if was_stored and lease.completion is not None:
                 logger.warning(
@@ -223,7 +168,7 @@ class Leases:
         moment = now()
         for lease in self.held.values():
             if lease.touch_at <= moment:
-                lease.touch_at = math.inf
+                lease.schedule_heartbeat(math.inf)
                 due[lease.queue].append(lease)
         for leases in map(iter, due.values()):
             while batch := list(itertools.islice(leases, JOBS_PER_REQUEST)):
@@ -239,17 +184,16 @@ class Leases:
             if error.code not in ("queue_not_found", "environment_not_found"):
                 self._link.note_outage(error)
                 for lease in leases:
-                    lease.touch_at = sent_at + RETRY_INTERVAL
+                    lease.schedule_heartbeat(sent_at + RETRY_INTERVAL)
                 return
             touched = set()
         for lease in leases:
             if lease.job["id"] in touched:
-                lease.touch_at = sent_at + lease.heartbeat / 3
-                lease.certain_until = min(sent_at + lease.heartbeat, lease.expires_at)
+                lease.renew(sent_at)
             elif lease.completion is not None:
                 # The transaction has committed, or locks the job and can still roll back.
-                lease.touch_at = sent_at + lease.heartbeat / 3
-            # A heartbeat that crosses the settlement says nothing about the lease.
+                lease.schedule_heartbeat(sent_at + lease.heartbeat / 3)
+            # Once the settlement has begun, it can be the reason why the server refuses a heartbeat.
             elif lease.is_open:
                 _warn_of_loss(lease)
                 self._lose(lease, _LOST)
@@ -264,7 +208,7 @@ class Leases:
             is_committed = error.code == "job_not_found" or error.status == 403
         else:
             if job["state"] == "active" and job.get("lease_generation") == lease.job["lease_generation"]:
-                lease.locked_count += 1
+                lease.note_lock()
                 if lease.locked_count == _LOCKED_TRIES_BEFORE_WARNING:
                     logger.warning(
                         "%s has ended, but stays active until you commit or roll back the transaction of its complete()",
@@ -280,12 +224,11 @@ class Leases:
 
     def _forget(self, lease: Lease, was_stored: bool = False) -> bool:
         """Returns whether the lease was still held."""
-        if lease.was_stored and not lease.was_stored.done():
-            lease.was_stored.set_result(was_stored)
+        lease.end(was_stored)
         return self.held.pop(lease.key, None) is not None
 
     def _lose(self, lease: Lease, cause: str) -> None:
-        lease.is_open = False
+        lease.revoke()
         self._forget(lease)
         self.stopping.append(lease)
         if lease.on_lost:
@@ -297,6 +240,7 @@ class Leases:
         # The server would ignore a report that arrives after the job has started again.
         if lease.reporter:
             await lease.reporter.flush()
+        lease.close()
         self.stopping.remove(lease)
         self._wake()
 
@@ -337,8 +281,9 @@ class Leases:
                 response = await self._link.post(path, body)
                 self.finish(leases, response["ids"], response.get("refunded_ids", ()))
             except MillpondError as error:
-                for lease in leases:
-                    lease.uncertain |= error.effect == "unknown" and is_worker_outage(error)
+                if error.effect == "unknown" and is_worker_outage(error):
+                    for lease in leases:
+                        lease.note_lost_response()
                 raise
 
         try:
@@ -357,8 +302,7 @@ class Leases:
             if invalid and lease.size:
                 message = f"the task ran, but its outcome cannot be stored: {error}"
                 substitute = failure("OutputRefused", message, terminal=verb in ("complete", "terminal"))
-                substitute = substitute.with_outage(lease.entry.get("outage"))
-                lease.verb, lease.entry, lease.size = substitute.verb, lease.fence | substitute.fields, 0
+                lease.begin_settlement(substitute.with_outage(lease.entry.get("outage")), 0)
                 self.on_substitute(lease)
                 await self._store(substitute.verb, [lease])
             else:
@@ -366,7 +310,7 @@ class Leases:
 
 
 def _log_refusal(lease: Lease) -> None:
-    if lease.uncertain:
+    if lease.is_uncertain:
         logger.info("%s was settled by a request whose response was lost, or had lost its lease", describe(lease.job))
     else:
         _warn_of_loss(lease)

@@ -1,8 +1,8 @@
 """Keeps the configured number of processes running, and divides jobs among them.
 
-Each holds a copy of the application, so a replacement waits for its predecessor's exit. There can be one more: for the
-suspects of a crash, or as the stand-in for a retired process whose tasks go on. Stalled processes do not count while a slot
-is unused, because their tasks may wait for a job that needs it. Each holds a slot, which bounds their number.
+Each holds a copy of the application in memory, so a replacement waits for its predecessor's exit. One extra process may
+run the suspects of a crash, or stand in for a retired process whose tasks go on. While a slot is unused, stalled ones
+(`Process.is_stalled`) do not count, because their tasks may wait for a job that needs it. The slots bound their number.
 """
 
 import asyncio
@@ -12,7 +12,8 @@ from .._clock import now
 from .._tasks.execution import RELEASE
 from .announcer import Announcer
 from .launch import Launched, launch
-from .leases import Lease, Leases
+from .lease import Lease
+from .leases import Leases
 from .link import Link
 from .log_relay import LogRelay
 from .process import Phase, Process
@@ -170,7 +171,7 @@ class Pool:
                 process.kill()
 
     async def close(self) -> None:
-        """Has the supervisor's last log records handled, and waits for the process that does so."""
+        """Sends the supervisor's last log records to a process, and waits until all processes have exited."""
         if self._relay:
             self._relay.advance(self.processes)
         for process in [process for process in self.processes if not process.can_log]:
@@ -200,7 +201,7 @@ class Pool:
             self._silences.clear()
 
     def _remove_ended(self) -> list[Process]:
-        # The time of the previous check, because a supervisor that was frozen has unread messages.
+        # Deadlines are compared with the previous check's time, because a frozen supervisor has unread messages.
         read_until = self._checked_at
         self._checked_at = now()
         ended = [process for process in self.processes if not process.check(read_until)]
@@ -223,7 +224,7 @@ class Pool:
         return next((process for process in self.processes if process.is_reserved), None)
 
     def _on_messages(self) -> None:
-        # At one suspect for each check, the jobs of a large batch would hold up the worker for a minute.
+        # Starts the next suspect now. At one for each `TICK`, a large batch would hold up the worker for a minute.
         if self._suspects.waiting and not self._is_stopping and (reserved := self._reserved()) and reserved.free:
             self._suspects.advance(reserved)
         self._wake()
@@ -232,7 +233,7 @@ class Pool:
         self._suspects.release_all()
         if not self._announcer.orphans:
             self.stop()
-        # A stopping worker starts a process only for the listeners of an attempt whose own has ended.
+        # A stopping worker starts a process only for the listeners of an attempt whose process has ended.
         elif all(process.is_retired and process.is_ready for process in self.processes):
             self._add_process()
 

@@ -24,7 +24,8 @@ from .announcer import Announcer
 from .channel import Lines, decode, frame
 from .child import CLEAN_UP_WAIT, interrupt_signal
 from .launch import IMPORT_WAIT, Launched, describe_exit
-from .leases import Lease, Leases
+from .lease import Lease
+from .leases import Leases
 from .settings import Settings, logger
 from .slot import ListenerSlot, Slot
 
@@ -92,11 +93,11 @@ class Process(asyncio.Protocol):
         self._tasks_left = settings.max_tasks_per_process or sys.maxsize
         self._is_blocked = False
         self._evict_at: dict[int, float] = {}
-        """For each task that got an exception, when the others are stopped too. That is never, while it is contained."""
+        """For each task that got an exception, when the other tasks are stopped too: never, if it is contained."""
         self._stuck: set[int] = set()
         """The tasks that are still blocked, although their jobs are settled."""
         self._outlasting: set[int] = set()
-        """Those, and the timed-out jobs of a batch handler's call that goes on."""
+        """The stuck tasks, and the timed-out jobs of a batch handler's call that goes on."""
         self._stalled_since = math.inf
         self._kill_at = math.inf
         self._exited_at = math.inf
@@ -174,7 +175,7 @@ class Process(asyncio.Protocol):
         for lease in leases:
             number = next(_numbers)
             self.slots[number] = Slot(lease, start_by, give_up_at)
-            lease.on_lost = functools.partial(self._queue_cancellation, number)
+            lease.notify_on_loss(functools.partial(self._queue_cancellation, number))
             jobs.append((number, lease.job))
             if len(leases) > 1:
                 self._batch_calls[number] = jobs[0][0]
@@ -234,7 +235,8 @@ class Process(asyncio.Protocol):
     def check(self, read_until: float) -> bool:
         """Enforces deadlines, given that the messages sent before `read_until` have been read. Returns whether it lives."""
         if (status := self._child.poll()) is not None:
-            self.is_retired, self._exited_at = True, min(self._exited_at, now())
+            self.is_retired = True
+            self._exited_at = min(self._exited_at, now())
             # Its last messages are read first.
             if read_until <= self._exited_at:
                 return True
@@ -261,7 +263,8 @@ class Process(asyncio.Protocol):
         self._transport = cast(asyncio.Transport, transport)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._transport, self.is_retired = None, True
+        self._transport = None
+        self.is_retired = True
         self._kill_at = min(self._kill_at, now() + _EXIT_WAIT)
 
     def data_received(self, data: bytes) -> None:
@@ -273,7 +276,8 @@ class Process(asyncio.Protocol):
                     if has_listeners:
                         self._send("event", number, None)
                 case ["ended", number, has_listeners, *settlement]:
-                    (slot := self.slots[number]).end(Settlement(*settlement))
+                    slot = self.slots[number]
+                    slot.end(Settlement(*settlement))
                     if not slot.was_raised:
                         self._settle(number, self.slots.pop(number), has_listeners, len(line))
                 case ["starting", number, timeout, retries_timeout, timeout_is_outage]:
@@ -310,7 +314,7 @@ class Process(asyncio.Protocol):
 
     def _on_finished(self) -> None:
         if self.slots:
-            # Their settlements wait for the exit.
+            # The remaining jobs are settled only after the process has exited.
             return self.dismiss()
         self.phase = Phase.FINISHED
         self._kill_at = math.inf
@@ -330,7 +334,7 @@ class Process(asyncio.Protocol):
                     logger.warning("process %d is blocked, so the jobs that it has not started return", self._child.pid)
                 self._is_blocked = True
                 self._leases.settle(lease, RELEASE)
-            # No task's timeout ends a process that is blocked outside any task.
+            # A process that is blocked outside any task has no timeout that would end it, so it is killed.
             if read_until > slot.start_by + _EXIT_WAIT and not any(other.has_started for other in self.slots.values()):
                 self._kill_at = read_until
         elif read_until >= slot.started_at + slot.timeout and not slot.verdict:
@@ -362,11 +366,13 @@ class Process(asyncio.Protocol):
 
     def _cancel(self, number: int, verdict: Settlement, cause: str) -> None:
         slot = self.slots[number]
-        slot.verdict, slot.cause, slot.raise_at = verdict, cause, now() + _CANCEL_WAIT
+        slot.verdict = verdict
+        slot.cause = cause
+        slot.raise_at = now() + _CANCEL_WAIT
         self._queue_cancellation(number, cause)
 
     def _queue_cancellation(self, number: int, cause: str) -> None:
-        """Those of one turn of the loop share a message, because a busy process is slow to read each."""
+        """The cancellations of one loop iteration share a message, because a busy process is slow to read each."""
         if slot := self.slots.get(number):
             slot.note_cancellation()
         if not self._unsent_cancellations:
@@ -436,9 +442,7 @@ class Process(asyncio.Protocol):
                 if len(running) == 1:
                     slot.note_crash(f"the process that ran the task {how}")
                 elif slot.lease.can_run_again:
-                    slot.lease.on_lost = None
-                    # Its `step_count` is from the fetch, and misses the steps that it has stored since.
-                    slot.lease.job["has_run_under_lease"] = True
+                    slot.lease.keep_after_crash()
                     self.survivors.append(slot.lease)
                     continue
             self._settle(number, slot)
@@ -450,8 +454,9 @@ class Process(asyncio.Protocol):
 
     def _settle(self, number: int, slot: Slot, has_listeners: bool = False, size: int = 0) -> None:
         self._batch_calls.pop(number, None)
-        lease, settlement = slot.lease, slot.settlement
-        lease.duration = now() - slot.started_at if slot.started_at else 0
+        lease = slot.lease
+        settlement = slot.settlement
+        lease.note_duration(now() - slot.started_at if slot.started_at else 0)
         if settlement is RELEASE and slot.has_started and lease.is_open and lease.completion is None:
             logger.warning("%s returns to its queue: %s", describe(lease.job), slot.cause or "its process was killed")
         may_have_event = settlement is not RELEASE or lease.completion is not None

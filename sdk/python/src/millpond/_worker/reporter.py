@@ -18,7 +18,7 @@ from .settings import logger
 _INTERVAL = 0.5
 _CHUNK_INTERVAL = 0.05
 _LINES_MAX = 1000
-# How often the last report may fail while the server accepts a heartbeat.
+# How often a report that delays a settlement may fail, while the server responds to heartbeats, before it is dropped.
 _LONE_FAILURES_MAX = 8
 # How many of those failures may be slow if it has no chunks. Progress and logs are not worth a long wait for the result.
 _SLOW_FAILURES_MAX = 2
@@ -89,7 +89,7 @@ class Reporter:
         self._urgent.set()
         await self._stored.wait()
         self._flush_count -= 1
-        # A task can go on after a step, or after its transaction has rolled back.
+        # A flush need not be the last: a task goes on after a step, or after its transaction has rolled back.
         if not self._flush_count:
             self._ending.clear()
 
@@ -160,7 +160,7 @@ class Reporter:
         try:
             reply = await self._link.post(f"{self._path}:report", body)
         except MillpondError as error:
-            # A full store refuses reports but accepts the settlement, which waits for this.
+            # A full store refuses reports but accepts settlements, so retries must not delay the settlement for ever.
             is_patient = "chunks" in body or error.code == "unexpected_response"
             may_pass = is_worker_outage(error) if is_patient else is_transient(error)
             is_too_slow = "chunks" not in body and now() - started >= _SLOW_TRY

@@ -6,7 +6,7 @@ from typing import Literal
 
 from .._clock import now
 from .._tasks.execution import RELEASE, Settlement, failure
-from .leases import Lease
+from .lease import Lease
 
 
 @dataclass(slots=True)
@@ -41,7 +41,7 @@ class Slot:
     """When it was first asked to end, which includes the loss of its lease."""
     stack: str | None = None
     raise_at: float = math.inf
-    """When it gets an exception, unless it has ended."""
+    """When an exception is raised in the task, unless it has ended."""
     was_raised: bool = False
     has_ended: bool = False
     has_failed: bool = False
@@ -69,7 +69,8 @@ class Slot:
 
     def end(self, own: Settlement) -> None:
         """Takes the settlement that the process proposes."""
-        self.has_ended, self.has_failed = True, own.verb in ("fail", "terminal")
+        self.has_ended = True
+        self.has_failed = own.verb in ("fail", "terminal")
         # A task that finishes its work despite a shutdown need not run again.
         if not self.verdict or (self.verdict is RELEASE and own.verb == "complete"):
             self.verdict = own

@@ -78,7 +78,7 @@ class Supervisor:
         """Why a worker that has stopped itself does not exit with 0."""
 
     async def run(self, first: Launched | None, signals: list[int]) -> None:
-        """Without a first process, the application and its handlers of `signals` are in this one."""
+        """Forwards `signals` to the processes, unless `first` is None: this process then has the application."""
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_crash)
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -199,10 +199,11 @@ class Supervisor:
                 await arun(schedules.check())
             except MillpondError as error:
                 if not is_outage(error) and str(error) != logged:
-                    logger.error("%s", logged := str(error))
+                    logged = str(error)
+                    logger.error("%s", logged)
 
     def _wake(self) -> None:
-        """Advances once this turn of the loop has read all messages, so that they share requests."""
+        """Advances the fetcher after this loop iteration has read all messages, so that they share requests."""
         if not self._is_awake:
             self._is_awake = True
             asyncio.get_running_loop().call_soon(self._advance)
@@ -251,7 +252,7 @@ class Supervisor:
     def _failure_of_drain(self) -> str | None:
         # A running task goes on, because the server may be back when it ends.
         if not self._pool.is_idle:
-            # A busy worker may send only watches, whose success does not end a streak.
+            # A busy worker may send only watches, whose success does not clear the outage, so it is cleared here.
             self._link.outage.clear()
             return None
         streaks = [self._link.outage, *(source.failed_fetches for source in self._fetcher.sources)]
@@ -285,7 +286,7 @@ class Supervisor:
         if (
             not fetcher.sources
             or self._leases.held
-            # Until then, the server holds back the jobs that take the place of a cancelled one.
+            # The server holds back a cancelled job's successors until it learns that the task has ended.
             or self._leases.stopping
             or not self._watcher.is_acknowledged
             or not fetcher.is_idle

@@ -44,7 +44,7 @@ class Source:
 
 
 class _Acknowledgement(NamedTuple):
-    """The server frees the place of a job whose cancellation this covers, unless it lists the job as stopping."""
+    """The cancellations that the worker has seen. Their jobs free their keys and limits, unless listed as stopping."""
 
     last_cancellation: int
     stopping: dict[str, set[str]]
@@ -64,7 +64,8 @@ class Watcher:
         self._renew_at = 0.0
         self._not_before = 0.0
         self._omits_stopping_until = 0.0
-        self._sent = self._confirmed = _Acknowledgement(0, {})
+        self._sent = _Acknowledgement(0, {})
+        self._confirmed = self._sent
 
     @property
     def is_acknowledged(self) -> bool:
@@ -83,7 +84,8 @@ class Watcher:
         acknowledgement = self._acknowledgement()
         is_due = (wanted or now() >= self._renew_at) if self._covered is None else not wanted <= self._covered
         if is_due or acknowledgement != self._sent:
-            self._covered, self._sent = wanted, acknowledgement
+            self._covered = wanted
+            self._sent = acknowledgement
             self._number += 1
             body = self._body(sources, wanted, min(free, JOBS_PER_REQUEST))
             self._link.spawn(self._watch(body, list(sources), wanted))
@@ -129,9 +131,9 @@ class Watcher:
         try:
             response = await self._link.post("/workers:watch", body, wait=LONG_POLL)
         except MillpondError as error:
-            # The next server's numbers may be lower.
+            # After a restart or takeover, the server may number its cancellations from a lower value.
             self._last_cancellation = 0
-            # The fetches then report the problem, and its end.
+            # Every queue is fetched from instead, because fetches log the problem and the recovery.
             ready = sources
             pause = retry_pause(error) if is_worker_outage(error) else TRY_TIMEOUT
             # An older server, or a proxy that allows only fetches.
@@ -141,8 +143,9 @@ class Watcher:
                 if not is_worker_outage(error):
                     self._link.fall_back_to_polling()
             if error.code == "unknown_field" and (error.field or "").endswith(".stopping"):
-                # An older server, which holds no places.
-                self._omits_stopping_until, pause = now() + PROBE_INTERVAL, 0
+                # An older server, which frees a cancelled job's key and limits at once.
+                self._omits_stopping_until = now() + PROBE_INTERVAL
+                pause = 0
         else:
             for job in response.get("cancelled", []):
                 self._last_cancellation = max(self._last_cancellation, job["number"])
@@ -155,5 +158,7 @@ class Watcher:
         if body["number"] == self._number:
             # Also after an error, or a server that refuses watches would keep `--drain` from ending.
             self._confirmed = self._sent
-            self._covered, self._renew_at, self._not_before = None, now() + _RENEWAL_DELAY, now() + pause
+            self._covered = None
+            self._renew_at = now() + _RENEWAL_DELAY
+            self._not_before = now() + pause
         self._wake()
