@@ -24,6 +24,10 @@ jobs:
           persist-credentials: false
       - run: scripts/release/check-tag "$GITHUB_REF_NAME"
 
+  test:
+    needs: check
+    uses: ./.github/workflows/test.yml
+
   build:
     needs: check
     strategy:
@@ -99,8 +103,9 @@ jobs:
           path: release
       - run: scripts/release/rehearse release
 
+  # The first job that publishes anything. The others follow it, so they too wait for the tests.
   attest:
-    needs: rehearse
+    needs: [test, rehearse]
     runs-on: ubuntu-24.04
     permissions:
       id-token: write
