@@ -4,7 +4,7 @@ LISTEN ?= 127.0.0.1:8400
 DATA_DIR ?= ./data
 # The Rust target of `make dist`; by default, this machine's.
 TARGET =
-# The parts of `make test` to run; by default, all.
+# The parts of `make test` or `make soak` to run; by default, all.
 PARTS =
 BINARY = $(or $(CARGO_TARGET_DIR),target)/release/millpond
 
@@ -45,8 +45,9 @@ test:
 	@scripts/parts $(PARTS)
 
 # The long runs: more seeds, repeats on PostgreSQL, packaging, kills, fuzzers. Writes its report to target/soak.md.
+# `scripts/soak/run --list` lists its parts.
 soak:
-	@scripts/soak/run
+	@scripts/soak/run $(PARTS)
 
 # Run the benchmarks on an otherwise idle machine; see benchmarks/README.md.
 bench:
