@@ -157,7 +157,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
     const settings = { errors: classesOf('errors', errors) }
     checkFunction('handler', handler)
     const kind = jobKind<Data>(this.#session, (job, context, steps) => {
-      steps.settings = settings
+      steps.configure(settings)
       return handler(job, context)
     })
     return Worker.start(this.#session, this.name, kind, { ...options, batchSize: 1 })

@@ -200,7 +200,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     const calls = new LocalCalls(this.registry, job, stubs)
     const journal = new LocalJournal(String(job.id), this.name, job.signals ?? {}, calls.run.bind(calls), stream)
     const steps = new HandlerSteps(() => journal)
-    steps.settings = this.settings
+    steps.configure(this.settings)
     const step = withStubs(steps.calls.step, stubs)
     const run = () => steps.run(() => handler(parsed, { ...steps.calls, step, ...job } as TaskJob)) as Promise<Output>
     try {
@@ -233,7 +233,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
 
   /** @internal Runs one attempt. Without `refused`, input that the schema refuses fails the job at once. */
   attempt(refused: RefusedInputs | undefined, job: T.ActiveJob, context: WorkContext, steps: HandlerSteps): unknown {
-    steps.settings = this.settings
+    steps.configure(this.settings)
     const run = (input: unknown) => this.#handler?.(input, taskJob(this.queue, job, context))
     const { schema } = this.settings
     if (!schema) return run(job.data)

@@ -3,21 +3,21 @@
 import type { StepKey, StoredStep, Write } from './types.js'
 
 /** A callback that was passed to `then`. */
-export type Reaction = (value: never) => unknown
+export type ThenCallback = (value: never) => unknown
 
-/** A call or a race. Its consumers are the branches and races that await it. */
+/** The call or race behind a promise. Its consumers are the branches and races that await it. */
 export interface Source {
-  isRacing: boolean
   readonly hasEnded: boolean
+  enterRace?(): void
   addConsumer(): void
   removeConsumer(): void
-  noteReaction(reaction: Reaction): void
+  noteThenCallback(callback: ThenCallback): void
 }
 
 /** A promise that knows its source, as do those that `then` derives from it. `await` also calls `then` on a subclass. */
 export class CallPromise<T> extends Promise<T> {
   #source: Source | undefined
-  /** Whether its source already counts it as a consumer, so that its first `then` only continues that. */
+  /** Whether its source already counts this chain of promises as a consumer, so that its first `then` adds none. */
   #isCounted = false
 
   static of(
@@ -26,7 +26,7 @@ export class CallPromise<T> extends Promise<T> {
     executor: ConstructorParameters<typeof Promise<unknown>>[0]
   ): Promise<unknown> {
     const promise = new CallPromise(executor)
-    // A handler that awaits its calls one by one never reaches those after the first that throws.
+    // Prevents an unhandled rejection: a handler that awaits its calls in turn stops at the first that throws.
     promise.catch(() => {})
     promise.#source = source
     promise.#isCounted = isCounted
@@ -44,7 +44,7 @@ export class CallPromise<T> extends Promise<T> {
     const derived = super.then(onValue, onError) as CallPromise<A | B>
     derived.#source = this.#source
     derived.#isCounted = true
-    if (onValue) this.#source?.noteReaction(onValue)
+    if (onValue) this.#source?.noteThenCallback(onValue)
     if (!this.#isCounted) this.#source?.addConsumer()
     this.#isCounted = false
     return derived
@@ -58,38 +58,42 @@ export interface Failure {
   keepsSignal?: boolean
   /** Whether it ends the attempt even if the handler catches it. */
   halts?: boolean
-  /** Set if it comes from an earlier run. */
+  /** Whether its step has `circuitBreaker: false`. */
+  skipsBreaker?: boolean
+  /** Set if it comes from an earlier run. `hasClass` is false if one of its classes could not be restored. */
   replayed?: { hasClass: boolean; retryCount: number | undefined }
 }
+
+/** `errors` has the rejections among the results of a `job.callAll` with `settled`. */
+export type Outcome = { value: unknown; errors?: unknown[] } | Failure
 
 export class Call implements Source {
   readonly kind: StepKey['kind']
   readonly name: string
-  /** Whether a suspension rejects it. */
+  /** Whether a suspension always rejects it, as for the deprecated `sleep` and `waitForSignal`. */
   readonly unwinds: boolean
   readonly promise: Promise<unknown>
-  /** 0 until it is numbered. */
+  /** Its number among the calls of this kind and name, from 1. It is 0 until `History` has numbered it. */
   occurrence = 0
   /** `running` lasts while a step's function runs. */
   state: 'open' | 'running' | 'delivered' = 'open'
-  readonly reactions: Reaction[] = []
-  onLost: (() => void) | undefined
+  readonly thenCallbacks: ThenCallback[] = []
+  /** Whether it was passed to `job.race`. */
   isRacing = false
-  /** Whether it is a step with `circuitBreaker: false`. */
-  skipsBreaker = false
   stored: StoredStep | undefined
   failure: Failure | undefined
-  /** The failed call to which this one is a reaction, directly or through others. */
+  /** The failed call that this one reacts to, as a step in `catch` does, also through successful calls. */
   after: Call | undefined
   /** The call whose outcome the handler had received last when it made this one. */
   previous: Call | undefined
-  /** Whether it is the `after` of another. */
+  /** Whether the handler has made another call in reaction to this one's failure. */
   hasReaction = false
   /** The number of outcomes that the handler had received when it made this call. */
   position = 0
   resolve!: (value: unknown) => void
   reject!: (reason: unknown) => void
   #consumers = 0
+  #onLost: (() => void) | undefined
   readonly #onAwaited: (call: Call) => void
 
   constructor(kind: StepKey['kind'], name: string, unwinds: boolean, onAwaited: (call: Call) => void) {
@@ -112,12 +116,12 @@ export class Call implements Source {
   }
 
   /** Whether it has lost a `job.race`, and nothing else awaits it. */
-  get hasLost(): boolean {
+  get hasLostRace(): boolean {
     return this.isRacing && !this.isAwaited
   }
 
-  /** Whether it has timed out or a child has failed. A manual retry repeats that, unless a step has started since. */
-  get hasWaitedInVain(): boolean {
+  /** Whether it has timed out or a child has failed. A manual retry waits again, unless a step has started since. */
+  get isFailedWait(): boolean {
     return this.stored?.state === 'timed_out' || (this.kind === 'call' && this.stored?.state === 'failed')
   }
 
@@ -130,7 +134,7 @@ export class Call implements Source {
     return `${this.kind === 'run' ? 'step' : this.kind} ${JSON.stringify(this.name)}`
   }
 
-  /** Returns whether it is that call or a reaction to it, also through further failures. */
+  /** Returns whether this call is `failed` or a reaction to it, also through further failures. */
   stemsFrom(failed: Call): boolean {
     return this === failed || (this.after?.stemsFrom(failed) ?? false)
   }
@@ -146,6 +150,40 @@ export class Call implements Source {
     return { kind: this.kind, name: this.name, occurrence: this.occurrence, ...fields }
   }
 
+  /** Records where the handler made the call. `current` is the call whose outcome it was reacting to, if any. */
+  place(current: Call | undefined, previous: Call | undefined, position: number): void {
+    this.after = current?.failure ? current : current?.after
+    if (this.after) this.after.hasReaction = true
+    this.previous = previous
+    this.position = position
+  }
+
+  assignOccurrence(occurrence: number, stored: StoredStep | undefined): void {
+    this.occurrence = occurrence
+    this.stored = stored
+  }
+
+  noteStored(step: StoredStep | undefined): void {
+    this.stored = step
+  }
+
+  enter(state: Call['state']): void {
+    this.state = state
+  }
+
+  fail(failure: Failure): void {
+    this.failure = failure
+    this.reject(failure.error)
+  }
+
+  enterRace(): void {
+    this.isRacing = true
+  }
+
+  whenLost(onLost: () => void): void {
+    this.#onLost = onLost
+  }
+
   addConsumer(): void {
     this.#consumers += 1
     this.#onAwaited(this)
@@ -154,11 +192,11 @@ export class Call implements Source {
   removeConsumer(): void {
     if (this.hasEnded) return
     this.#consumers -= 1
-    if (this.hasLost) this.onLost?.()
+    if (this.hasLostRace) this.#onLost?.()
   }
 
-  noteReaction(reaction: Reaction): void {
-    this.reactions.push(reaction)
+  noteThenCallback(callback: ThenCallback): void {
+    this.thenCallbacks.push(callback)
   }
 }
 

@@ -8,7 +8,7 @@ import { tryTimeoutMs } from '../../http/retry.js'
 import type * as wire from '../../wire/generated.js'
 import { jobPath, jobQueuePath } from '../../wire/paths.js'
 import { BYTES_PER_REQUEST, STEPS_PER_REQUEST } from '../../wire/request-limits.js'
-import { explain, readJournal } from './requests.js'
+import { rethrowExplained, readJournal } from './requests.js'
 import type { StoredJournal } from './types.js'
 
 export class StepChannel {
@@ -24,7 +24,8 @@ export class StepChannel {
 
   /** Tries once to store a step, given as JSON text. */
   store(queue: string, json: string): Promise<wire.JobStepResult> {
-    return this.#steps.add(queue, { id: String(++this.#count), json })
+    this.#count += 1
+    return this.#steps.add(queue, { id: String(this.#count), json })
   }
 
   read(queue: string, id: string, options?: CallOptions): Promise<StoredJournal> {
@@ -40,6 +41,6 @@ export class StepChannel {
     const json = bodyOf('steps', steps)
     const request = { json, deadline: now() + tryTimeoutMs(json.length), retry: false, untraced: true }
     const posting = this.#connection.request<wire.JobStepsStored>('POST', `${jobQueuePath(queue)}:step`, request)
-    return (await posting.catch(explain)).results
+    return (await posting.catch(rethrowExplained)).results
   }
 }

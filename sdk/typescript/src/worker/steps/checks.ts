@@ -1,4 +1,4 @@
-/** Checks of what a handler passes to its steps. They precede the request, which other jobs share. */
+/** Checks of what a handler passes to its steps. They run first, so that one job cannot spoil a shared request. */
 
 import { types } from 'node:util'
 

@@ -1,11 +1,11 @@
 /** What `job.call` and `job.callAll` add to a wait: sending the children, and reading their outcomes. */
 
 import { SnoozeError } from '../delays.js'
-import type { Call } from './call.js'
+import type { Call, Outcome } from './call.js'
 import { refusal } from './checks.js'
 import { isReordered } from './digests.js'
 import { CallError, CallTimeoutError } from './errors.js'
-import type { Outcome, StepRunner } from './runner.js'
+import type { StepRunner } from './runner.js'
 import type { ChildOutcome, Children, ChildStore, Journal, StoredStep } from './types.js'
 
 const REMEDY = 'compute the list in a step, then retry the job with discardSteps'
@@ -16,7 +16,7 @@ export function isCreated({ stored }: Call): boolean {
   return stored.state !== 'pending' || stored.call?.started === stored.call?.total
 }
 
-/** Results are matched by position, so a replay with another list would mix them up. */
+/** Throws if a replay passes another number or order of children, since results are matched by position. */
 export function checkSameChildren(journal: Journal, { name, stored }: Call, { jobs, digests }: Children): void {
   const total = stored?.call?.total ?? jobs.length
   if (total !== jobs.length) {
@@ -28,7 +28,7 @@ export function checkSameChildren(journal: Journal, { name, stored }: Call, { jo
     throw refusal(name, `its children are in another order than in an earlier run; ${REMEDY}`, 'call')
   }
   if (digests.contents.ordered === earlier.contents.ordered) return
-  // They may differ only in a timestamp.
+  // This is only a warning, since the children may differ in nothing but a timestamp.
   const problem = 'has other children than in an earlier run, and gets the results of those'
   journal.warn(`call ${JSON.stringify(name)} ${problem}; compute the list in a step`)
 }
@@ -39,9 +39,9 @@ export async function sendChildren(runner: StepRunner, call: Call, children: Chi
     do {
       runner.throwIfHalted()
       const offset = call.stored?.superseded ? 0 : (call.stored?.call?.started ?? 0)
-      call.stored = await runner.journal.children.send(call, children, offset)
+      call.noteStored(await runner.journal.children.send(call, children, offset))
       if (isCreated(call)) return true
-      if (!children.detached && (runner.hasThrown || call.hasLost)) {
+      if (!children.detached && (runner.hasThrown || call.hasLostRace)) {
         runner.forget(call)
         return false
       }

@@ -12,7 +12,7 @@ const CAUGHT_STEPS_MAX = 100
 const CAUGHT_REMEDY =
   'a retry replays the failures of these steps; to run them again, throw their errors in an AggregateError or as a cause'
 
-/** Stores the failures that a handler has survived, so that they are shown. `open` has the calls that never ended. */
+/** Stores the failures that a handler has caught, so that they are shown. `open` has the calls that never ended. */
 export async function endReturned(runner: StepRunner, open: Call[]): Promise<void> {
   for (const call of [...runner.failed, ...open]) {
     if (call.kind === 'run' && !call.isAwaited && !call.isRacing)
@@ -21,29 +21,27 @@ export async function endReturned(runner: StepRunner, open: Call[]): Promise<voi
   if (runner.unsaved.hasFailureOrLoser) await storeIfPossible(runner, () => runner.unsaved.save())
 }
 
-/** Decides which steps run again after the handler has thrown. With `isFree`, they do so without using an attempt. */
+/** Decides which steps run again after the handler has thrown `reason`, which passes on the errors of `passed`. */
 export async function endThrown(
   runner: StepRunner,
   reason: unknown,
   passed: Call[],
   last?: Call
-): Promise<StepFailure & { isFree: boolean }> {
+): Promise<StepFailure & { usesNoAttempt: boolean }> {
   const { unsaved } = runner
   const checking = runner.rules.checkThrown(reason, passed, last)
   if (checking) await checking
   const isSnooze = reason instanceof SnoozeError
   if (isSnooze) keepOtherHolds(runner, reason)
-  // Only a manual retry runs a child again.
+  // A child has spent its own retries, so its error is terminal. Only a manual retry runs it again.
   const isOnlyCalls = !isSnooze && passed.length > 0 && passed.every(({ kind }) => kind === 'call')
   const isTerminal = reason instanceof TerminalError || isOnlyCalls
-  const isInVain = (call: Call) => call.hasWaitedInVain
-  // A step that has started after a timeout or a child's failure may have acted on it.
-  const stands = (call: Call) => Boolean(call.stored?.final ?? (isInVain(call) && call.stored?.order))
   const repeated = passed.filter(
-    (call) => !stands(call) && !call.failure?.keepsSignal && (isTerminal || !isInVain(call))
+    (call) => !isPermanent(call) && !call.failure?.keepsSignal && (isTerminal || !call.isFailedWait)
   )
-  if (repeated.some(isInVain)) repeated.push(...[...unsaved.outcomes.keys()].filter(isInVain))
-  if (!isSnooze || passed.length === 0) warnAboutRetry(runner, passed, stands)
+  if (repeated.some((call) => call.isFailedWait))
+    repeated.push(...[...unsaved.outcomes.keys()].filter((call) => call.isFailedWait))
+  if (!isSnooze || passed.length === 0) warnAboutRetry(runner, passed)
   await storeIfPossible(runner, () =>
     Promise.all([...unsaved.outcomes].map(([call, write]) => storeForRetry(runner, call, write)))
   )
@@ -52,21 +50,26 @@ export async function endThrown(
     name: passed[0]?.name,
     numbers: numbersOf(new Set([...repeated, ...final])),
     wait: repeated.find(({ kind }) => kind === 'wait')?.stored?.number,
-    skipsBreaker: passed.length > 0 && passed.every(({ skipsBreaker }) => skipsBreaker),
+    skipsBreaker: passed.length > 0 && passed.every(({ failure }) => failure?.skipsBreaker),
     caught: passed.length === 0 ? caughtFailures(runner) : undefined,
     isFinal: isOnlyCalls || (final.length > 0 && repeated.length === 0),
-    isFree: !isTerminal && !isSnooze && repeated.length > 0 && (await areStale(runner, repeated, reason))
+    usesNoAttempt: !isTerminal && !isSnooze && repeated.length > 0 && (await areStale(runner, repeated, reason))
   }
 }
 
-/** Explains why a summary of failed steps ends every retry too. A refund followed by a new error makes the same calls. */
+/** Returns whether no retry changes a failure. A failed wait has an order once a later step may have acted on it. */
+function isPermanent({ stored, isFailedWait }: Call): boolean {
+  return Boolean(stored?.final ?? (isFailedWait && stored?.order))
+}
+
+/** Lists the caught failures that every retry replays, for the job's error. They may have been compensated for. */
 function caughtFailures({ failed }: StepRunner): StepFailure['caught'] {
   const caught = failed.filter(({ kind, stored }) => kind === 'run' && stored && !stored.superseded && !stored.final)
   const steps = [...new Set(caught.map(({ name }) => name))].slice(0, CAUGHT_STEPS_MAX)
   return steps.length > 0 ? { steps, remedy: CAUGHT_REMEDY } : undefined
 }
 
-/** `Promise.all` passes on only the first snooze of its steps. One that a later step has reacted to was handled. */
+/** Keeps the holds of parallel steps' snoozes, since `Promise.all` passes on only the first. */
 function keepOtherHolds({ failed, journal }: StepRunner, snooze: SnoozeError): void {
   const errors = failed.flatMap(({ failure, hasReaction }) =>
     hasReaction || failure?.replayed ? [] : [failure?.error]
@@ -74,7 +77,7 @@ function keepOtherHolds({ failed, journal }: StepRunner, snooze: SnoozeError): v
   if (errors.includes(snooze)) for (const error of errors) journal.keepHold?.(error)
 }
 
-/** Returns whether each failure was replayed without its class, or comes from an attempt that has already failed. */
+/** Returns whether each failure was replayed without its class, or has already failed an earlier attempt. */
 async function areStale({ journal, settings }: StepRunner, calls: Call[], reason: unknown): Promise<boolean> {
   if (!calls.every(({ failure }) => failure?.replayed)) return false
   const exact = calls.filter(({ failure }) => failure?.replayed?.hasClass)
@@ -85,16 +88,12 @@ async function areStale({ journal, settings }: StepRunner, calls: Call[], reason
   return recent.every(({ stored }) => Number(stored?.endTime) <= refundTime)
 }
 
-function warnAboutRetry(
-  { journal, unsaved, failed, hasRunStep }: StepRunner,
-  passed: Call[],
-  stands: (call: Call) => boolean
-): void {
+function warnAboutRetry({ journal, unsaved, failed, hasRunStep }: StepRunner, passed: Call[]): void {
   for (const call of passed) {
-    if (stands(call) && call.kind === 'call') {
+    if (isPermanent(call) && call.kind === 'call') {
       const problem = `the outcome of ${call.label} is final, because a step has started since`
       journal.warn(`${problem}; a retry will not reopen it, unless it has discardSteps`)
-    } else if (stands(call)) {
+    } else if (isPermanent(call)) {
       if (!hasRunStep && journal.job.retryCount > 0)
         journal.warn(`the outcome of ${call.label} is final; only a retry with discardSteps repeats it`)
     } else if (call.failure?.replayed?.hasClass === false) {
@@ -113,6 +112,7 @@ function warnAboutRetry(
   }
 }
 
+/** Stores an unsaved failure as superseded: it is shown, but the next run executes the step again. */
 async function storeForRetry({ unsaved }: StepRunner, call: Call, write: Write): Promise<void> {
   if (call.kind !== 'run' || call.failure?.error instanceof SnoozeError) return
   await unsaved.store(call, {
@@ -124,7 +124,7 @@ async function storeForRetry({ unsaved }: StepRunner, call: Call, write: Write):
   })
 }
 
-/** Nothing depends on these writes, so they must not replace the handler's outcome. */
+/** Runs writes that nothing depends on. Their failure is a warning, and does not replace the handler's outcome. */
 export async function storeIfPossible({ journal }: StepRunner, store: () => unknown): Promise<void> {
   if (!journal.isWritable) return
   try {

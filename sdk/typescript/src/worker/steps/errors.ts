@@ -5,7 +5,7 @@ import { causesOf, fieldOf } from '../../base/stored-error.js'
 import { ENDINGS, storedMessage } from '../../wire/failure.js'
 import type { ChildOutcome } from './types.js'
 
-/** Each level of calls quotes and wraps the error of the next. These bounds keep the outermost and the innermost. */
+/** Nested calls each quote and wrap their child's error. These bounds keep the outermost and innermost parts. */
 const QUOTE_START_LENGTH = 500
 const QUOTE_END_LENGTH = 1000
 const CAUSES_KEPT = 6

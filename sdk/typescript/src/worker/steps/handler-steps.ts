@@ -21,8 +21,10 @@ import { WaitSteps } from './waits.js'
 
 const EMPTY: StoredJournal = { steps: [] }
 
-/** The public signatures are those of `Calls`, in a later folder that knows prepared jobs. */
+/** The public signatures are in `queues/calls/types.ts`, which this folder may not import. */
 type UntypedCall = (name: string, jobs: unknown, options?: CallOptions) => Promise<never>
+/** Checks a call's arguments, and returns the function that executes it. */
+type Prepare = (call: Call, parts: Parts) => () => Promise<void>
 
 interface Parts {
   runner: StepRunner
@@ -30,12 +32,12 @@ interface Parts {
   waits: WaitSteps
 }
 
-/** Awaits a handler in a function whose name, which a minifier keeps, is then in the async stack of the handler's calls. */
+/** Awaits a handler under a name that survives minifying, so that `isInHandler` finds it in async stacks. */
 const callHandler = Object.defineProperty(async (handler: () => unknown) => await handler(), 'name', {
   value: 'millpondHandler'
 })
 
-/** Spares a process without workers the stack traces. */
+/** Lets `isInHandler` skip its stack trace in a process that runs no handlers. */
 let hasRunHandler = false
 
 /** Returns whether the caller is a handler, or something that one awaits. */
@@ -60,14 +62,13 @@ export class HandlerSteps {
     sleep: (name, until) => this.#sleep(name, true, () => sleepMs(until)),
     waitForSignal: (name: string, options?: WaitOptions) => this.#wait(name, true, options)
   } as Steps & Waits & Record<'call' | 'callAll', UntypedCall>
-  /** A task sets them before it calls its handler. */
-  settings: StepSettings | undefined
   /** Set when the handler has thrown. */
   failure: StepFailure | undefined
   readonly #openJournal: () => Journal
   readonly #stored: StoredJournal
-  /** Snapshots, because the schema and the handler can change these. */
+  /** The input before and after parsing, as snapshots, because the schema and the handler can mutate it. */
   #input: { given: unknown; parsed: unknown } | undefined
+  #settings: StepSettings | undefined
   #parts: Parts | undefined
   #firstEmittingOrder: number | undefined
   #hasWarnedOfEmit = false
@@ -79,7 +80,7 @@ export class HandlerSteps {
     this.#stored = stored
   }
 
-  /** Whether an earlier run has passed the code that the handler is in. */
+  /** Whether an earlier run has already executed the code that the handler is in. */
   get isRetracing(): boolean {
     return this.#parts?.runner.isRetracing ?? this.#stored.steps.some(({ kind }) => kind !== 'signal')
   }
@@ -93,7 +94,12 @@ export class HandlerSteps {
     return this.#parts?.runner.state.name === 'suspended'
   }
 
-  /** Returns the job's result. A suspension has none, and need not wait for the handler. */
+  /** Applies a task's options. It must precede the handler's first call. */
+  configure(settings: StepSettings | undefined): void {
+    this.#settings = settings
+  }
+
+  /** Runs the handler, and returns its result. A suspension resolves with none, and need not wait for the handler. */
   run(handler: () => unknown): Promise<unknown> {
     hasRunHandler = true
     return new Promise((resolve) => {
@@ -122,7 +128,7 @@ export class HandlerSteps {
     return isPromise(input) ? input.then(keep) : keep(input)
   }
 
-  /** Warns if the parsed input cannot be stored, so that `earlier` may have had another. Returns whether it has warned. */
+  /** Warns if the parsed input cannot be stored, and returns whether it has. `earlier` names the previous parse. */
   warnOfUnstorable(input: unknown, earlier: string): boolean {
     if (!this.#input || this.#inputWrite()) return false
     const journal = this.#openJournal()
@@ -155,7 +161,7 @@ export class HandlerSteps {
     return after < this.#firstEmittingOrder ? undefined : { after }
   }
 
-  /** Notes that the handler has reached something that a suspended job cannot do. */
+  /** Wakes the job if it is suspended, because the handler has gone on and reached `subject`. */
   noteActivity(subject: string): void {
     const state = this.#parts?.runner.state
     if (state?.name === 'suspended') state.suspension.noteActivity(subject)
@@ -178,18 +184,13 @@ export class HandlerSteps {
   #open(): Parts {
     if (this.#parts) return this.#parts
     const leave = () => this.#end({ status: 'fulfilled', value: undefined })
-    const runner = new StepRunner(this.#openJournal(), this.#stored, this.settings ?? {}, InferredRules, leave)
-    runner.unsaved.input = this.#inputWrite()
+    const runner = new StepRunner(this.#openJournal(), this.#stored, this.#settings ?? {}, InferredRules, leave)
+    runner.unsaved.addInput(this.#inputWrite())
     this.#parts = { runner, runs: new RunSteps(runner), waits: new WaitSteps(runner) }
     return this.#parts
   }
 
-  #call(
-    kind: StepKey['kind'],
-    name: string,
-    unwinds: boolean,
-    prepare: (call: Call, parts: Parts) => () => Promise<void>
-  ) {
+  #call(kind: StepKey['kind'], name: string, unwinds: boolean, prepare: Prepare) {
     const parts = this.#open()
     const check = (call: Call) => {
       checkName(name)
@@ -209,7 +210,7 @@ export class HandlerSteps {
   #wait(name: string, unwinds: boolean, options: WaitOptions = {}): Promise<unknown> {
     return this.#call('wait', name, unwinds, (call, { waits }) => {
       const timeoutMs = waitMs(options)
-      const declared = declaredSchema(this.settings?.signals, name)
+      const declared = declaredSchema(this.#settings?.signals, name)
       return () => waits.work(call, { durationMs: timeoutMs, schema: options.schema ?? declared })
     })
   }
@@ -245,7 +246,7 @@ export class HandlerSteps {
       const { suspension } = runner.state
       const reason: unknown = outcome.status === 'rejected' && outcome.reason
       const hasUnwound = suspension.unwinds && errorsIn(reason).includes(suspension.reason)
-      // While the job is still held, a step's error fails its attempt instead.
+      // Until `run` has ended, a step's error fails the attempt instead, so the job needs no wake.
       if (this.#resolve && runner.rules.passedOn(reason).length > 0) suspension.close()
       else if (!hasUnwound) suspension.noteActivity('the end of the handler')
     }
@@ -266,8 +267,8 @@ export class HandlerSteps {
     const open = await runner.drain(outcome.status === 'fulfilled', passed)
     const { state, journal } = runner
     if (state.name === 'halted' && !state.yieldsToStepError) throw state.reason
-    if (state.name === 'halted' && !(outcome.status === 'rejected' && runner.origins.has(outcome.reason))) {
-      // The refusal of a repeat overrules the handler's reaction to it. Its cause is the error of the step to retry.
+    if (state.name === 'halted' && !(outcome.status === 'rejected' && runner.callsByError.has(outcome.reason))) {
+      // The rules have refused a repeated step, whatever the handler made of that. The cause is the error to retry.
       const failure = await endThrown(runner, state.reason, runner.rules.passedOn(state.reason))
       journal.blame?.(state.reason, { ...failure, isRefusedRepeat: true })
       throw state.reason
@@ -280,13 +281,13 @@ export class HandlerSteps {
     }
     journal.undecide()
     const failure = await endThrown(runner, outcome.reason, passed, last)
-    if (failure.isFree) return journal.decide(outcome.reason, { stepFailure: failure })
+    if (failure.usesNoAttempt) return journal.decide(outcome.reason, { stepFailure: failure })
     this.failure = failure
     throw outcome.reason
   }
 }
 
-/** Returns the order before which the stream has kept all chunks outside steps. */
+/** Returns the order from which chunks outside steps are emitted. The stream has kept the earlier ones. */
 function firstEmittingOrder(steps: StoredStep[]): number {
   const lastReplayed = Math.max(0, ...steps.map(({ order = 0, superseded }) => (superseded ? 0 : order)))
   return Math.min(lastReplayed, ...steps.flatMap(({ order, superseded }) => (superseded && order ? [order] : [])))

@@ -3,10 +3,10 @@
 import type { Call } from './call.js'
 import type { StepKey, StoredStep } from './types.js'
 
-/** The order of every outcome that version 0.4 delivered. They keep the order of their calls. */
+/** Stands in for the order of outcomes from version 0.4, which stored none. They are replayed in call order. */
 const UNORDERED = 0
 
-/** The steps of one kind and name, by occurrence. */
+/** The stored steps of one kind and name by occurrence, and the occurrences that this run's calls have taken. */
 interface Series {
   steps: Map<number, StoredStep>
   claimed: Set<number>
@@ -28,7 +28,7 @@ export class History {
       this.#seriesOf(step).steps.set(step.occurrence, step)
       this.#byNumber.set(step.number, step)
     }
-    // A reaction to a failure that was retried can belong to a path that is not taken again.
+    // A step that reacted to a failure is not expected once that is retried, since the retry can take another path.
     this.#expected = steps.filter((step) => step.order && !step.superseded && !this.#retriedCause(step))
     this.#expected.sort((a, b) => currentOrder(b) - currentOrder(a))
     this.#callCount = steps.filter(({ kind }) => kind !== 'signal').length
@@ -84,25 +84,25 @@ export class History {
     const retried = this.#reservedFor(steps.get(occurrence))
     if (retried) {
       while (claimed.has(occurrence) || this.#reservedFor(steps.get(occurrence))) occurrence += 1
-      // Unless another branch had such a step too, the call can be that same reaction, as in a `catch` around `all`.
+      // Unless another branch stored such a step too, the call may be the reserved one, as in a `catch` around `all`.
       const other = steps.get(occurrence)
       if (!other?.order || other.superseded || other.order > currentOrder(retried)) return false
     }
     claimed.add(occurrence)
     while (claimed.delete(series.firstUnclaimed)) series.firstUnclaimed += 1
-    call.occurrence = occurrence
-    call.stored = steps.get(occurrence)
+    call.assignOccurrence(occurrence, steps.get(occurrence))
     if (call.stored) this.#calls.set(call.stored, call)
     return true
   }
 
   #reservedFor(step: StoredStep | undefined): StoredStep | undefined {
-    // Only an outcome that stands gives every run the same answer.
+    // Only a step that every run replays is reserved, so that every run numbers its calls in the same way.
     const failed = step?.order && !step.superseded ? this.#retriedCause(step) : undefined
     const call = failed && this.#calls.get(failed)
-    return call && call.state !== 'delivered' && !call.hasLost ? failed : undefined
+    return call && call.state !== 'delivered' && !call.hasLostRace ? failed : undefined
   }
 
+  /** Returns the failed step to which this one was a reaction, if that has run again since or is about to. */
   #retriedCause({ replay, order = 0 }: StoredStep): StoredStep | undefined {
     const failed = this.#byNumber.get(replay?.after ?? -1)
     return failed && currentOrder(failed) > order ? failed : undefined
@@ -116,7 +116,7 @@ export class History {
   }
 }
 
-/** A superseded step's next outcome comes after all that are stored. */
+/** Returns a step's order. A superseded step runs again, so its next outcome follows all that are stored. */
 function currentOrder(step: StoredStep): number {
   return step.superseded ? Infinity : (step.order ?? 0)
 }

@@ -19,9 +19,9 @@ import type { Settlement, StepFailure } from '../settlement.js'
 import { refusal } from './checks.js'
 import type { ChildStore, Journal, StepKey, StoredJournal, StoredStep, Write } from './types.js'
 
-/** The statuses of a step that a retry of the job could not store either. */
+/** The HTTP statuses that refuse a step for good: a retry of the job could not store it either. */
 export const REFUSALS = [400, 404, 405, 413]
-/** Middleware that takes longer may be waiting for what a race's loser holds. */
+/** How long `abortAtEnd` waits for middleware, which may be blocked on a resource that a race's loser holds. */
 const MIDDLEWARE_MS = 1000
 
 export class LeaseJournal implements Journal {
@@ -71,13 +71,13 @@ export class LeaseJournal implements Journal {
     const options = { retry: false, untraced: true }
     const stored = await this.persist(() => this.#session.steps.read(this.#lease.queue, this.job.id, options))
     this.throwIfEnded()
-    // A signal matters only once a wait has taken it.
+    // A signal that cannot be decoded fails the job only once a wait has taken it.
     checkDecoded([stored.input, stored.sourceInput, stored.steps.filter(({ kind }) => kind !== 'signal')])
     return stored
   }
 
   async store(write: Write): Promise<StoredStep | undefined> {
-    // Once an outcome is stored, no later run emits what came before it.
+    // Chunks are sent first, because no later run emits what preceded a stored outcome.
     const sending = this.#lease.sendChunks(write)
     if (sending) await sending.then(() => this.throwIfEnded())
     const { server } = this.#session.connection
@@ -97,7 +97,7 @@ export class LeaseJournal implements Journal {
   }
 
   async readRefundTime(): Promise<number | undefined> {
-    // A failure leaves its error as the output.
+    // A job that has failed before has that error as its output.
     if (!this.job.output) return undefined
     const job = await this.#lease.requests.read(now() + TRY_TIMEOUT_MS).catch(() => undefined)
     const refunded = job?.attempts?.findLast(

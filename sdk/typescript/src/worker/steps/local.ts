@@ -35,7 +35,7 @@ export class LocalJournal implements Journal {
   readonly #outcomes = new Map<number, ChildOutcome[]>()
   readonly #signals: Map<string, unknown>
   readonly #steps: StoredStep[] = []
-  /** Turns the monotonic time into the job's own. */
+  /** The job's simulated time, minus the monotonic time. */
   #offsetMs = Date.now() - now()
 
   /** The first wait for each name in `signals` gets that data. */
@@ -101,7 +101,7 @@ export class LocalJournal implements Journal {
   async #call({ kind, name, occurrence }: StepKey, children: Children): Promise<StoredStep> {
     const step = this.#create({ kind, name, occurrence })
     const outcomes = await this.#runChildren(name, children)
-    // A signal that the test has given wins a race, however quick the children are.
+    // The call ends later, so that a signal from the test wins a race against it, however quick the children are.
     step.endTime = new Date(now() + this.#offsetMs + CALL_MS)
     if (outcomes === 'timed_out') {
       step.state = outcomes

@@ -1,4 +1,4 @@
-/** The log lines and progress of a run that continues an attempt. It leaves out what earlier runs have reported. */
+/** The log lines and progress of a resumed job. It leaves out what earlier runs have reported. */
 
 import type { Lease } from '../lease.js'
 import type { HandlerSteps } from './handler-steps.js'
@@ -25,10 +25,11 @@ export class Logbook {
     if (!this.#steps.isRetracing) return this.#lease.reporter?.log(line)
     if (this.#heldAfter !== this.#steps.receivedOrder) this.#held = []
     this.#heldAfter = this.#steps.receivedOrder
-    if (this.#held.push(line) > HELD_LINES_MAX) this.#held.shift()
+    this.#held.push(line)
+    if (this.#held.length > HELD_LINES_MAX) this.#held.shift()
   }
 
-  /** A handler that ends before it has caught up has taken another path since its last outcome, so those lines are new. */
+  /** Logs the held lines if the handler has ended during its replay: it took another path, so they are new. */
   end(): void {
     const { isRetracing, isSuspended, receivedOrder } = this.#steps
     if (!isRetracing || isSuspended || this.#heldAfter !== receivedOrder) return

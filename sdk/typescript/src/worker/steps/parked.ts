@@ -55,9 +55,9 @@ export class Parked {
     for (const [index, call] of calls.entries()) {
       const read = steps[index]
       const resume = this.#resumes.get(call)
-      // A wait that cannot be polled still ends the job's suspension.
+      // A failed poll is harmless: the server resumes the suspended job when the wait ends.
       if (!resume || read?.status !== 'fulfilled' || !read.value) continue
-      call.stored = read.value
+      call.noteStored(read.value)
       if (read.value.state === 'pending') {
         this.#schedule(call)
       } else {

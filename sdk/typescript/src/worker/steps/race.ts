@@ -1,23 +1,22 @@
 /** `job.race`. It awaits its branches for as long as it is undecided and is awaited itself. */
 
-import { CallPromise, type Reaction, type Source } from './call.js'
+import { CallPromise, type ThenCallback, type Source } from './call.js'
 
 export class Race implements Source {
   readonly promise: Promise<unknown>
-  isRacing = false
   hasEnded = false
   readonly #sources: Source[]
   #consumers = 1
 
-  /** `onBeyondReach` gets the index of each loser that goes on, because it is more than one call or race. */
+  /** `onStillRunning` gets the index of each loser that cannot be ended, because it is more than one call or race. */
   constructor(
     branches: Promise<unknown>[],
     resultOf: (value: unknown, index: number) => unknown,
-    onBeyondReach: (index: number) => void
+    onStillRunning: (index: number) => void
   ) {
     const undecided = new Map(branches.map((branch, index) => [index, CallPromise.sourceOf(branch)]))
     this.#sources = [...undecided.values()].filter((source) => source !== undefined)
-    for (const source of this.#sources) source.isRacing = true
+    for (const source of this.#sources) source.enterRace?.()
     const outcomes = branches.map(async (branch, index) => {
       try {
         return resultOf(await branch, index)
@@ -29,7 +28,7 @@ export class Race implements Source {
       if (this.#consumers > 0) for (const source of this.#sources) source.removeConsumer()
       this.#sources.length = 0
       this.hasEnded = true
-      for (const [index, source] of undecided) if (source?.hasEnded ?? true) onBeyondReach(index)
+      for (const [index, source] of undecided) if (source?.hasEnded ?? true) onStillRunning(index)
     })
     this.promise = CallPromise.of(this, true, (resolve) => resolve(first))
   }
@@ -44,7 +43,7 @@ export class Race implements Source {
     if (this.#consumers === 0) for (const source of this.#sources) source.removeConsumer()
   }
 
-  noteReaction(reaction: Reaction): void {
-    for (const source of this.#sources) source.noteReaction(reaction)
+  noteThenCallback(callback: ThenCallback): void {
+    for (const source of this.#sources) source.noteThenCallback(callback)
   }
 }

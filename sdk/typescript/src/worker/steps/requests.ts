@@ -20,7 +20,7 @@ export async function readJournal(
 ): Promise<StoredJournal> {
   const readPage = (pageToken?: string) => {
     const request = { ...options, query: { pageToken } }
-    return call<Page>(connection, 'GET', `${jobPath(queue, id)}/steps`, request).catch(explain)
+    return call<Page>(connection, 'GET', `${jobPath(queue, id)}/steps`, request).catch(rethrowExplained)
   }
   const first = await readPage()
   for (let page = first; page.nextPageToken;) {
@@ -42,12 +42,14 @@ export async function sendSignal(
   encode('data', data)
   const idempotencyKey = options.idempotencyKey ?? newJobId()
   const request = { body: { name, data, idempotencyKey }, idempotent: true }
-  const sent = await call<SentSignal>(connection, 'POST', `${jobPath(queue, id)}:signal`, request).catch(explain)
-  // Only an earlier try of this request can have stored a key that was generated for it.
+  const sent = await call<SentSignal>(connection, 'POST', `${jobPath(queue, id)}:signal`, request).catch(
+    rethrowExplained
+  )
+  // If the key was generated here, a duplicate can only be an earlier try of this very request.
   return idempotencyKey === options.idempotencyKey ? sent : { ...sent, created: true }
 }
 
 /** Rethrows an error, and says what a missing route means. */
-export function explain(error: unknown): never {
+export function rethrowExplained(error: unknown): never {
   rethrowUnsupported(error, 'steps and signals')
 }

@@ -1,7 +1,7 @@
 /** The decisions that depend on what a handler means by its calls and errors. The runner delegates them all. */
 
 import type { StepOptions } from '../../wire/step-types.js'
-import type { Call, Failure } from './call.js'
+import type { Call, Outcome } from './call.js'
 import type { Replay, StoredStep } from './types.js'
 
 /** `unwinding_wait` is the deprecated `sleep` or `waitForSignal`, and `wait` any other sleep, wait or `job.call`. */
@@ -20,7 +20,7 @@ export interface StepRules {
   /** Returns what `restore` needs to rebuild the error. It is stored as `replay.thrown`. */
   describeError(error: unknown): unknown
   /** Returns the value or error that the handler receives for a stored step. */
-  restore(call: Call, step: StoredStep): { value: unknown } | Failure
+  restore(call: Call, step: StoredStep): Outcome
   /** Whether the worker is stopping, and must release the job instead of starting its next step. */
   readonly mustStop: boolean
   /** Whether a stop or suspension rejects the steps' promises, so that `finally` runs. Otherwise they stay pending. */

@@ -7,10 +7,10 @@ import { now } from '../../base/clock.js'
 import { TerminalError } from '../../base/errors.js'
 import type { StepContext, StepOptions } from '../../wire/step-types.js'
 import { RetryAfterError, SnoozeError } from '../delays.js'
-import type { Call } from './call.js'
+import type { Call, Outcome } from './call.js'
 import { checked, needsNewerServer, resultJson, shownError } from './checks.js'
 import type { IdempotencyKey } from './rules.js'
-import type { Outcome, StepRunner } from './runner.js'
+import type { StepRunner } from './runner.js'
 import type { StoredStep, Write } from './types.js'
 
 /** One call of a step's function. */
@@ -25,11 +25,11 @@ export interface StepTry {
 interface Scope extends StepTry {
   /** Unset once the function has ended. */
   runner: StepRunner | undefined
-  /** The step that has called this handler through `task.run`. */
+  /** The step of another handler that has called this handler through `task.run`. */
   outer: Scope | undefined
 }
 
-/** The step whose function is the caller. Only the async context tells that from a parallel branch. */
+/** The step whose function is running. Only the async context tells its code from that of a parallel branch. */
 const enclosing = new AsyncLocalStorage<Scope>()
 
 /** Returns the running step of this job whose function is the caller. */
@@ -50,6 +50,7 @@ interface Step {
   key: IdempotencyKey
   /** Whether this or an earlier try has read that key, so that a service may have acted on it. */
   hasReadKey: boolean
+  skipsBreaker: boolean
 }
 
 export class RunSteps {
@@ -69,16 +70,16 @@ export class RunSteps {
   async work(call: Call, run: Step['run'], options: StepOptions): Promise<void> {
     const runner = this.#runner
     if (options.retries !== undefined) runner.rules.noteFeature('retries')
-    call.skipsBreaker = options.circuitBreaker === false
-    call.onLost = () => runner.sequence.schedule()
+    call.whenLost(() => runner.sequence.schedule())
     const key = runner.rules.keyOf(call, options)
-    const step = { call, run, options, key, hasReadKey: call.stored?.replay?.readKey === true || key.wasRead }
+    const hasReadKey = call.stored?.replay?.readKey === true || key.wasRead
+    const step = { call, run, options, key, hasReadKey, skipsBreaker: options.circuitBreaker === false }
     const order = runner.history.orderOf(call.stored)
     if (order !== undefined) {
       runner.sequence.replay(call, order)
       return this.#deliver(step, runner.rules.restore(call, call.stored as StoredStep))
     }
-    // The rest of the replay can show that it has lost a race.
+    // A new step waits for the end of the replay, which can show that it has lost a race.
     if (runner.isReplaying) await runner.postpone(call)
     await this.#tryUntilEnded(step)
   }
@@ -89,7 +90,7 @@ export class RunSteps {
     do {
       const isRetry = Boolean(options.retries && call.stored)
       if (call.stored?.state === 'pending') await runner.park(call)
-      if (call.hasLost) await runner.untilAwaited(call)
+      if (call.hasLostRace) await runner.untilAwaited(call)
       if (runner.dropIfLate(call, isRetry)) return
       key.checkBeforeSave()
       if (runner.rules.mustStop) return runner.decline(call)
@@ -119,8 +120,8 @@ export class RunSteps {
     const replay = after === undefined && !description ? undefined : { after, ...description }
     const order = await sequence.arrive(call)
     const stored = (await journal.store(call.write({ durationMs, resultJson: json, order, replay }))) as StoredStep
-    call.stored = { replay, ...stored }
-    this.#deliver(step, rules.restore(call, call.stored))
+    call.noteStored({ replay, ...stored })
+    this.#deliver(step, rules.restore(call, call.stored as StoredStep))
     return 'ended'
   }
 
@@ -157,7 +158,7 @@ export class RunSteps {
   async #fail(step: Step, error: unknown, durationMs: number): Promise<'ended' | 'retrying'> {
     const { call, options } = step
     const { journal, rules, sequence, settings } = this.#runner
-    // An abort is no outcome.
+    // An error after a halt or an abort is not the step's own, and is not stored.
     this.#runner.throwIfHalted()
     const tries = (call.stored?.tries ?? 0) + 1
     const replay = {
@@ -166,9 +167,10 @@ export class RunSteps {
       retryCount: journal.job.retryCount,
       readKey: step.hasReadKey || undefined
     }
-    const outage = call.skipsBreaker ? false : settings.isOutage?.(error)
+    const outage = step.skipsBreaker ? false : settings.isOutage?.(error)
     const write = call.write({ durationMs, error: shownError(error), outage, tries, replay })
     if (options.retries === undefined) {
+      // The failure is not stored yet. `Unsaved` keeps it until something can depend on it.
       this.#deliver(step, { error }, { ...write, order: await sequence.arrive(call) })
     } else if (error instanceof SnoozeError) {
       this.#runner.decline(call, error)
@@ -189,7 +191,7 @@ export class RunSteps {
     const { sequence } = this.#runner
     await this.#storeTry(call, { ...write, final: true, order: await sequence.arrive(call) })
     if (write.exhausted && !call.stored?.final) {
-      // The server has refunded the try, so later outcomes must not wait for this one.
+      // An open circuit breaker has refunded the try, so later outcomes must not wait for this one.
       sequence.remove(call)
       return 'retrying'
     }
@@ -198,11 +200,12 @@ export class RunSteps {
   }
 
   async #storeTry(call: Call, write: Write): Promise<void> {
-    call.stored = await this.#runner.journal.store(write)
+    call.noteStored(await this.#runner.journal.store(write))
     if (!call.stored) throw needsNewerServer(call.name, 'retries')
   }
 
-  #deliver({ call, key, hasReadKey }: Step, outcome: Outcome, write?: Write): void {
-    this.#runner.deliver(call, outcome, write, 'error' in outcome ? () => key.noteFailure(hasReadKey) : undefined)
+  #deliver({ call, key, hasReadKey, skipsBreaker }: Step, outcome: Outcome, write?: Write): void {
+    if ('value' in outcome) this.#runner.deliver(call, outcome)
+    else this.#runner.deliver(call, { ...outcome, skipsBreaker }, write, () => key.noteFailure(hasReadKey))
   }
 }

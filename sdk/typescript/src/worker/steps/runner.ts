@@ -4,7 +4,7 @@ import { AsyncResource } from 'node:async_hooks'
 
 import { clearTimeout, setImmediate, setTimeout } from '../../base/clock.js'
 import { hasCode, MillpondError } from '../../base/errors.js'
-import { Call, numbersOf, type Failure } from './call.js'
+import { Call, numbersOf, type Outcome } from './call.js'
 import { History } from './history.js'
 import { Parked } from './parked.js'
 import type { StepRules } from './rules.js'
@@ -13,23 +13,21 @@ import { ignoreUnhandledSuspensions, RECHECK_MS, Suspension } from './suspension
 import type { Journal, StepKey, StepSettings, StoredJournal, Write } from './types.js'
 import { Unsaved } from './unsaved.js'
 
-/** Further calls of a halted handler never settle. A loop that catches every error would block the process. */
+/** After this many refused calls, further ones never settle, or a loop that catches every error would spin. */
 const REFUSED_CALLS_MAX = 10
 const REPLAY_GRACE_MS = 2000
-/** The time for a branch that has got an outcome, such as the winner of a race, to make a quick query. */
+/** How long a suspension waits after an outcome, so that the branch that received it can make a quick query. */
 const BRANCH_LINGER_MS = 50
-/** The share of an attempt's remaining time for which it can linger. */
+/** The largest share of an attempt's remaining time for which an idle handler keeps its worker. */
 const LINGER_SHARE_MAX = 0.9
 
 /** Once the runner is suspended or halted, no further step starts, and that settles the job whatever the handler does. */
-export type RunnerState =
+type RunnerState =
   | { name: 'running' }
   | { name: 'suspended'; suspension: Suspension }
   | { name: 'halted'; reason: unknown; yieldsToStepError: boolean }
 
 type RulesClass = new (runner: StepRunner) => StepRules
-
-export type Outcome = { value: unknown; errors?: unknown[] } | Failure
 
 export class StepRunner {
   readonly journal: Journal
@@ -41,39 +39,40 @@ export class StepRunner {
   readonly parked: Parked
   /** The calls that have thrown, in that order. */
   readonly failed: Call[] = []
-  /** The call of each error that the handler has received, also among the results of a `settled` call. */
-  readonly origins = new Map<unknown, Call>()
+  /** The call that threw each error, or returned it among the results of a `settled` call. */
+  readonly callsByError = new Map<unknown, Call>()
   isReplaying: boolean
   hasRunStep = false
-  /** Whether this run has done more than replay, and receive timeouts. */
+  /** Whether this run has done anything besides replaying outcomes and receiving those of failed waits. */
   hasAdvanced = false
-  /** The positions at which the handler made the calls whose outcomes it has received. */
-  readonly answeredPositions = new Set<number>()
-  /** The latest position at which the handler called a sleep or wait that has since ended. */
-  waitedFrom = -1
+  /** The `position` of each call whose outcome the handler has received. */
+  readonly deliveredPositions = new Set<number>()
+  /** The greatest `position` of a sleep or wait that has ended. */
+  lastWaitPosition = -1
   #state: RunnerState = { name: 'running' }
+  /** `threw_replayed`: the handler has passed on a failure that an earlier run stored. */
+  #handlerState: 'running' | 'returned' | 'threw' | 'threw_replayed' = 'running'
   #lastDelivered: Call | undefined
   readonly #lingerMs: number
   /** Ends the attempt without waiting for its handler. */
   readonly #leave: () => void
-  /** The calls whose function runs, or whose outcome is on its way. */
+  /** The calls whose function is running, or whose outcome is being stored or delivered. */
   readonly #active = new Set<Call>()
+  /** The calls that `History.claim` cannot give an occurrence yet, each with the function that starts it. */
   readonly #unnumbered = new Map<Call, () => void>()
   /** The calls that go on once nothing is left to replay. */
   readonly #postponed = new Map<Call, () => void>()
   /** The calls that go on once something awaits them. */
   readonly #dormant = new Map<Call, () => void>()
-  /** The steps that the next run starts, each with its snooze unless the worker is stopping. */
+  /** The steps that are left to the next run, each with its `SnoozeError` unless the worker is stopping. */
   readonly #declined = new Map<Call, unknown>()
-  /** Set while the handler is idle in a wait. */
+  /** Set from when the handler only waits until the job is suspended. A new object marks each such period. */
   #idle: { timer?: NodeJS.Timeout } | undefined
-  /** The position at which the handler last awaited a call. */
+  /** The value of `sequence.position` when the handler last awaited a call. */
   #awaitedAt = 0
-  /** Set once the handler has ended. */
+  /** Resumes `drain`. */
   #onDrained: (() => void) | undefined
-  #hasThrown = false
-  #hasFailedByReplay = false
-  /** The steps whose next try came after the handler's end. */
+  /** The steps that were dropped because the handler ended before their next try. */
   readonly #late: Call[] = []
   #refusedCalls = 0
 
@@ -99,32 +98,36 @@ export class StepRunner {
     return this.#state
   }
 
-  get hasThrown(): boolean {
-    return this.#hasThrown
-  }
-
   /** A call whose outcome can be stored while code outside steps is running. */
   get callInFlight(): Call | undefined {
     return [...this.#active, ...this.parked.calls].find(
-      (call) => !call.hasLost && (call.isAwaited || call.kind === 'run')
+      (call) => !call.hasLostRace && (call.isAwaited || call.kind === 'run')
     )
   }
 
-  /** Whether an earlier run has passed the code that the handler is in. It is false in case of doubt. */
+  /** Whether an earlier run has already executed the code that the handler is in. It is false in case of doubt. */
   get isRetracing(): boolean {
     if (this.hasRunStep || this.sequence.receivedOrder > this.history.lastOrder) return false
     return this.isReplaying || this.history.hasUncalled
   }
 
-  /** Makes a call. `prepare` checks its arguments, and returns what works it once it is numbered. */
+  get hasThrown(): boolean {
+    return this.#handlerState === 'threw' || this.#handlerState === 'threw_replayed'
+  }
+
+  get #acceptsCalls(): boolean {
+    return this.#state.name === 'running' && this.#handlerState === 'running'
+  }
+
+  noteAdvance(): void {
+    this.hasAdvanced = true
+  }
+
+  /** Starts a call. `prepare` checks its arguments, and returns the function that executes it once it is numbered. */
   call(kind: StepKey['kind'], name: string, unwinds: boolean, prepare: (call: Call) => () => Promise<void>) {
     const call = new Call(kind, name, unwinds, this.#onAwaited)
-    if (this.#state.name !== 'running' || this.#onDrained) return this.#refuse(call)
-    const { current, position } = this.sequence
-    call.after = current?.failure ? current : current?.after
-    if (call.after) call.after.hasReaction = true
-    call.previous = this.#lastDelivered
-    call.position = position
+    if (!this.#acceptsCalls) return this.#refuse(call)
+    call.place(this.sequence.current, this.#lastDelivered, this.sequence.position)
     this.unsaved.noteDependent()
     if (kind !== 'run') this.rules.noteFeature(unwinds ? 'unwinding_wait' : 'wait')
     try {
@@ -143,22 +146,22 @@ export class StepRunner {
   deliver(call: Call, outcome: Outcome, write?: Write, onTurn?: () => void): void {
     this.sequence.offer(call, () => {
       onTurn?.()
-      call.state = 'delivered'
+      call.enter('delivered')
       this.#lastDelivered = call
       this.#active.delete(call)
-      this.answeredPositions.add(call.position)
+      this.deliveredPositions.add(call.position)
       if ('error' in outcome && outcome.halts) return call.reject(this.halt(outcome.error))
       if (write) this.unsaved.add(call, write)
-      if (call.isSleepOrWait) this.waitedFrom = Math.max(this.waitedFrom, call.position)
-      for (const error of 'value' in outcome ? (outcome.errors ?? []) : [outcome.error]) this.origins.set(error, call)
+      if (call.isSleepOrWait) this.lastWaitPosition = Math.max(this.lastWaitPosition, call.position)
+      for (const error of 'value' in outcome ? (outcome.errors ?? []) : [outcome.error])
+        this.callsByError.set(error, call)
       if ('value' in outcome) return call.resolve(outcome.value)
-      call.failure = outcome
       this.failed.push(call)
-      call.reject(outcome.error)
+      call.fail(outcome)
     })
   }
 
-  /** Resolves if the call's pending step ends during this run. */
+  /** Resolves if the call's sleep, wait or retry delay ends during this run. */
   park(call: Call): Promise<void> {
     return this.#pause(call, (resume) => this.parked.add(call, resume))
   }
@@ -176,13 +179,13 @@ export class StepRunner {
   /** Runs a step's function. It never settles if the step has lost a race, and the attempt has ended without it. */
   async invoke(call: Call, run: () => Promise<unknown>): Promise<unknown> {
     this.hasRunStep = true
-    call.state = 'running'
+    call.enter('running')
     try {
       return await this.journal.trace(call, run)
     } finally {
-      call.state = 'open'
+      call.enter('open')
       this.#endIdle()
-      if (call.hasLost && !this.journal.isWritable) this.forget(call)
+      if (call.hasLostRace && !this.journal.isWritable) this.forget(call)
       if (!this.#active.has(call)) await new Promise(() => {})
       this.hasAdvanced = true
     }
@@ -207,13 +210,13 @@ export class StepRunner {
    * handler has just called for the first time counts as in flight. Returns whether it was dropped.
    */
   dropIfLate(call: Call, isRetry: boolean): boolean {
-    if (!this.#onDrained || !(isRetry || this.#hasFailedByReplay)) return false
+    if (this.#handlerState === 'running' || !(isRetry || this.#handlerState === 'threw_replayed')) return false
     this.#late.push(call)
     this.forget(call)
     return true
   }
 
-  /** Fails the attempt, and returns `reason`. With `yieldsToStepError`, a step's error that is passed on counts instead. */
+  /** Fails the attempt, and returns `reason`. With `yieldsToStepError`, a call's error that the handler throws wins. */
   halt(reason: unknown, yieldsToStepError = false): unknown {
     if (this.#state.name !== 'running') return reason
     this.#state = { name: 'halted', reason, yieldsToStepError }
@@ -232,15 +235,17 @@ export class StepRunner {
 
   /** Notes that the handler has ended, waits for the steps in flight, and returns the calls that are left open. */
   async drain(hasReturned: boolean, passedOn: Call[]): Promise<Call[]> {
-    this.#hasThrown = !hasReturned
-    this.#hasFailedByReplay = passedOn.some(({ failure }) => failure?.replayed)
+    if (hasReturned) this.#handlerState = 'returned'
+    else this.#handlerState = passedOn.some(({ failure }) => failure?.replayed) ? 'threw_replayed' : 'threw'
     this.#endIdle()
     const open = [...this.parked.clear(), ...this.#unnumbered.keys()]
     this.#unnumbered.clear()
     this.sequence.skipMissing()
-    await new Promise<void>((resolve) => (this.#onDrained = resolve))
-    if (hasReturned && [...this.#declined.keys()].some(({ hasLost }) => !hasLost) && this.#state.name === 'running')
-      this.#suspend()
+    await new Promise<void>((resolve) => {
+      this.#onDrained = resolve
+    })
+    const hasStepsLeft = [...this.#declined.keys()].some((call) => !call.hasLostRace)
+    if (hasReturned && hasStepsLeft && this.#state.name === 'running') this.#suspend()
     if (this.#active.size > 0) this.journal.abortAtEnd()
     this.#active.clear()
     open.push(...this.parked.clear(), ...this.#late)
@@ -248,7 +253,7 @@ export class StepRunner {
     return open
   }
 
-  /** Works a numbered call. Any error halts the runner. */
+  /** Executes a numbered call. Any error halts the runner. */
   work(call: Call, work: () => Promise<void>): void {
     this.#activate(call)
     work().catch((error: unknown) => {
@@ -288,7 +293,7 @@ export class StepRunner {
     const resume = this.#dormant.get(call)
     this.#dormant.delete(call)
     if (call.isRacing && !call.hasEnded) this.unsaved.noteDependent()
-    if (resume && (this.#state.name !== 'running' || this.#onDrained)) void this.#refuse(call)
+    if (resume && !this.#acceptsCalls) void this.#refuse(call)
     else if (resume) resume()
     else if (this.#active.has(call)) this.#endIdle()
     this.#awaitedAt = this.sequence.position
@@ -306,14 +311,14 @@ export class StepRunner {
   #onEmpty(): void {
     this.isReplaying = false
     for (const [call, resume] of this.#postponed)
-      if (!this.#onDrained || call.kind === 'run' || call.kind === 'call') resume()
+      if (this.#handlerState === 'running' || call.kind === 'run' || call.kind === 'call') resume()
     this.#postponed.clear()
-    for (const call of this.#active) if (call.state !== 'running' || !call.hasLost) return
+    for (const call of this.#active) if (call.state !== 'running' || !call.hasLostRace) return
     if (this.#state.name === 'halted') {
       const open = [...this.parked.clear(), ...this.#declined.keys(), ...this.#unnumbered.keys()]
       for (const call of open) call.reject(this.#state.reason)
     }
-    if (this.#onDrained) return this.#onDrained()
+    if (this.#handlerState !== 'running') return this.#onDrained?.()
     if (this.#state.name !== 'running' || this.#idle) return
     if (this.#declined.size > 0) return this.#beginIdle(0)
     if (this.#unnumbered.size === 0 && !this.parked.calls.some(({ isAwaited }) => isAwaited)) return
@@ -335,13 +340,13 @@ export class StepRunner {
   }
 
   async #suspendIfStill(idle: object): Promise<void> {
-    // A timeout stays unsaved if it can, so that a manual retry waits again.
+    // If a timeout is all that has happened, it stays unsaved, so that a manual retry waits again.
     if (this.#idle === idle && (this.hasAdvanced || this.unsaved.hasFailureOrLoser)) await this.unsaved.save()
-    const mayBeEarly =
+    const mayHaveBusyBranch =
       this.hasAdvanced &&
       (this.#awaitedAt < this.sequence.position || (await this.rules.hasSiblings(this.parked.calls)))
     if (this.#idle !== idle) return
-    if (!this.journal.skipTime) return this.#suspend(mayBeEarly ? RECHECK_MS : undefined)
+    if (!this.journal.skipTime) return this.#suspend(mayHaveBusyBranch ? RECHECK_MS : undefined)
     if (this.#declined.size > 0) throw [...this.#declined.values()][0]
     this.journal.skipTime(numbersOf(this.parked.calls))
     await this.parked.poll()
@@ -356,15 +361,17 @@ export class StepRunner {
     const { reason } = suspension
     this.#state = { name: 'suspended', suspension }
     const snooze = [...this.#declined.values()].find(Boolean)
+    const waitFor = numbersOf(parked.filter((call) => !call.hasLostRace))
     if (snooze) this.journal.decide(snooze)
     else if (this.#declined.size > 0) this.journal.decide(reason, {})
-    else this.journal.decide(reason, { waitFor: numbersOf(parked.filter(({ hasLost }) => !hasLost)), resumeAfterMs })
+    else this.journal.decide(reason, { waitFor, resumeAfterMs })
     if (this.#declined.size > 0) suspension.close()
     if (this.#declined.size > 0 && unwinds) ignoreUnhandledSuspensions()
     for (const call of [...unwound, ...parked.filter(({ unwinds }) => unwinds)]) call.reject(reason)
+    // The attempt waits for the handler only if every call that it awaits has been rejected.
     const endsItself = suspension.unwinds && unwound.length === awaited.length && this.#unnumbered.size === 0
     if (!endsItself || this.#active.size > 0) this.journal.abort(reason)
-    // A branch that awaits one of the others later is refused, like a new call.
+    // A branch that awaits one of the remaining calls later is refused, as if it had made a new call.
     for (const call of [...parked, ...this.#active, ...this.#declined.keys()])
       if (!call.isAwaited) void this.untilAwaited(call)
     if (!endsItself) this.#leave()

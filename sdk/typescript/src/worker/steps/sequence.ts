@@ -7,10 +7,10 @@ import { clearTimeout, endOfTick, setTimeout } from '../../base/clock.js'
 import type { Call } from './call.js'
 import type { History } from './history.js'
 
-/** Bounds the delay of a run that lacks many of the stored steps. */
+/** A gap is a stored outcome that the handler does not ask for. After this many timeouts, no gap delays the run. */
 const GAPS_MAX = 5
 
-/** A call's place in the order. Later ones wait until it has `deliver`. */
+/** A call's place in the order. Later turns wait until its outcome is ready, which sets `deliver`. */
 interface Turn {
   call: Call
   order: number
@@ -29,7 +29,7 @@ export interface SequenceEvents {
 export class Sequence {
   /** The call to whose outcome the handler is reacting. */
   current: Call | undefined
-  /** The number of outcomes that it has received. */
+  /** The number of outcomes that the handler has received. */
   position = 0
   /** The greatest order among them. */
   receivedOrder = 0
@@ -43,8 +43,8 @@ export class Sequence {
   #lastOrder: number
   /** The outcomes before this order are no longer expected. */
   #passedOrder = 0
-  /** The last gap that outlasted its grace, and whether an outcome may still pass it. */
-  #overdue: { order: number; isOpen: boolean } | undefined
+  /** The last gap whose grace period has expired, and whether the next outcome may be delivered despite it. */
+  #overdue: { order: number; letsOnePass: boolean } | undefined
   #skippedGaps = 0
   #holds = 0
   #isScheduled = false
@@ -84,7 +84,7 @@ export class Sequence {
     this.schedule()
   }
 
-  /** Orders nothing during a request that can reveal an earlier outcome. */
+  /** Awaits a request that can reveal an earlier outcome, and gives no new outcome an order until it ends. */
   async hold<T>(request: Promise<T>): Promise<T> {
     this.#holds += 1
     try {
@@ -112,7 +112,7 @@ export class Sequence {
     this.#events.onTick()
     const firstOrder = this.#turns[0]?.order ?? Infinity
     const missingOrder = this.#history.missingAfter(this.#passedOrder) ?? Infinity
-    const hasGap = missingOrder < firstOrder && !this.#overdue?.isOpen
+    const hasGap = missingOrder < firstOrder && !this.#overdue?.letsOnePass
     if (this.#holds === 0 && (hasGap || firstOrder > this.#history.lastOrder)) this.#orderArrivals()
     if (hasGap) {
       this.#grace ??= setTimeout(() => this.#skipGap(), this.#events.graceMs())
@@ -126,18 +126,18 @@ export class Sequence {
     this.current = turn.call
     this.position += 1
     this.receivedOrder = Math.max(this.receivedOrder, turn.order)
-    if (this.#overdue) this.#overdue.isOpen = false
+    if (this.#overdue) this.#overdue.letsOnePass = false
     this.remove(turn.call)
     turn.deliver()
   }
 
-  /** First lets one outcome pass, which can be that of an added step. If the gap remains, its steps were removed. */
+  /** Lets one outcome pass, in case a deploy has added a step. If the gap remains, a deploy has removed its steps. */
   #skipGap(): void {
     this.#grace = undefined
     const order = this.#history.missingAfter(this.#passedOrder) ?? Infinity
     const isRemoved = this.#overdue?.order === order
     if (isRemoved) this.#passedOrder = this.#turns[0]?.order ?? Infinity
-    this.#overdue = { order, isOpen: !isRemoved }
+    this.#overdue = { order, letsOnePass: !isRemoved }
     this.#skippedGaps += 1
     if (this.#skippedGaps === GAPS_MAX) this.#history.skipMissing()
     this.schedule()

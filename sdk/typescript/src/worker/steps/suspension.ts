@@ -1,6 +1,7 @@
 /**
- * A suspension that may prove early. The worker cannot see that a branch awaits something else, such as a query. If one
- * goes on after all, the job is woken, and from then on it lingers for long enough before it is suspended.
+ * A suspension, which can come too early: the worker cannot see that a parallel branch awaits other I/O, such as a
+ * query. If that branch goes on, the job is woken, and its later runs linger (stay idle) for longer before they
+ * suspend.
  */
 
 import { endOfTick, now } from '../../base/clock.js'
@@ -9,10 +10,10 @@ import { errorsIn } from '../../base/stored-error.js'
 import { SuspendedError } from './errors.js'
 import type { Journal } from './types.js'
 
-/** A job that may have such a branch runs once more after this long, in case its worker ends before the wake. */
+/** A job that may have such a branch runs again after this long, in case its worker exits before it can wake it. */
 export const RECHECK_MS = 60_000
 const LINGER_MARGIN_MS = 1000
-/** A branch that still ends with each abort of the signal, after this long, waits for nothing else. */
+/** Once a job lingers this long, activity just after a suspension is taken for a reaction to the aborted signal. */
 const ABORTED_LINGER_MAX_MS = 30_000
 
 export class Suspension {
@@ -36,12 +37,12 @@ export class Suspension {
     })
   }
 
-  /** Notes that the job runs again anyway. */
+  /** Stops watching for activity, because the job runs again anyway. */
   close(): void {
     this.#state = 'closed'
   }
 
-  /** Notes that the handler has gone on. `subject` is what it has reached. */
+  /** Wakes the job, because a branch has gone on and reached `subject`. If lingering cannot help, it only warns. */
   noteActivity(subject: string): void {
     if (this.#state !== 'watching') return
     const delayMs = now() - this.#startedAt
@@ -53,21 +54,23 @@ export class Suspension {
     this.#journal.wake(lingerMs).catch((error: unknown) => warn(`, and it could not be woken (${messageOf(error)})`))
   }
 
-  /** What the suspension itself causes, in a `catch` or by the signal, follows it however long the job has lingered. */
+  /** Returns whether the suspension itself caused the activity, through a `catch` or the aborted signal. */
   #isReaction(delayMs: number): boolean {
     if (this.unwinds) return delayMs < this.#lingerMs / 2
     return delayMs < LINGER_MARGIN_MS && this.#lingerMs >= ABORTED_LINGER_MAX_MS
   }
 }
 
-/** A library such as signal-exit can put an earlier `process.emit` back. */
+/** Our wrapper of `process.emit`. It is installed again if a library such as signal-exit has replaced it. */
 let ignoringEmit: unknown
 const stopReasons = new WeakSet<Error>()
 
 /**
- * A stop also unwinds a branch that the handler has yet to await, whose promise the worker cannot reach. Its rejection
- * would end the process. A listener would not do: it disables Node's default for other errors, and the application's own
- * listener could still exit. `stopReason` is what steps throw instead of a `SuspendedError` after a stop's timeout.
+ * Keeps the rejections that a stopping worker causes from ending the process. A handler can start an async function
+ * that calls a step, and await it only later. When the stop rejects that step, the function's promise rejects too, and
+ * the worker has no reference with which to catch it. This wraps `process.emit`, because an `unhandledRejection`
+ * listener would disable Node's default for other errors, and the application's own listener could still exit.
+ * `stopReason` is what steps throw instead of a `SuspendedError` after a stop's timeout.
  */
 export function ignoreUnhandledSuspensions(stopReason?: Error): void {
   if (stopReason) stopReasons.add(stopReason)

@@ -122,7 +122,7 @@ export interface Journal {
   throwIfEnded(): void
   /** Returns the step as it is stored, or nothing if the server is too old for such a write. */
   store(write: Write): Promise<StoredStep | undefined>
-  /** Returns when the job last failed under its current `retryCount`, which a circuit breaker's refund leaves as it is. */
+  /** Returns when the job last failed without using an attempt, because a circuit breaker refunded it. */
   readRefundTime?(): Promise<number | undefined>
   /** Removes the chunks of a try from the job's stream. */
   discardChunks(step: StepSource): void
@@ -132,13 +132,13 @@ export interface Journal {
   decide(reason: unknown, release?: Pick<Settlement, 'waitFor' | 'resumeAfterMs' | 'stepFailure'>): void
   /** Decides that the attempt fails with `reason`, which these steps have caused. */
   blame?(reason: unknown, stepFailure: StepFailure): void
-  /** Keeps the hold of `error`, if it is a snooze with one, however the attempt ends. */
+  /** If `error` is a snooze that also holds other jobs back, stores that hold however the attempt ends. */
   keepHold?(error: unknown): void
-  /** Lets the handler's error settle the job after all. */
+  /** Undoes `decide`, so that the handler's own error settles the job. */
   undecide(): void
   /** Aborts the handler's signal. */
   abort(reason: Error): void
-  /** Aborts it once middleware has returned, which could take that for a failure. */
+  /** Aborts the handler's signal after middleware has returned, which could otherwise take that for a failure. */
   abortAtEnd(): void
   /** Makes the job ready once it is suspended. Its later runs stay idle for `lingerMs` before they suspend it. */
   wake(lingerMs: number): Promise<void>

@@ -1,6 +1,6 @@
 /**
- * What a handler has seen and the journal lacks: its input, failures, and the order of sleeps and waits. It is stored only
- * before something can depend on it. A failure that ends the attempt first is thus retried, however it was reported.
+ * What a handler has received but the journal lacks: its input, failures, and the order of sleeps and waits. They are
+ * saved only before something can depend on them, so a failure that ends the attempt first is always retried.
  */
 
 import type { Call } from './call.js'
@@ -8,11 +8,11 @@ import type { Journal, Write } from './types.js'
 
 export class Unsaved {
   readonly outcomes = new Map<Call, Write>()
-  input: Write | undefined
   readonly #journal: Journal
-  /** These end the losers of races, which is safe only once the winners are stored. */
+  #input: Write | undefined
+  /** The writes that cancel the losers of races, which is safe only once the winners are stored. */
   #cancellations: (() => Promise<void>)[] = []
-  /** The failed calls of children that nothing depends on yet. Once one is stored, a manual retry no longer reopens it. */
+  /** The failed `job.call`s that nothing depends on yet. Once one is saved, a manual retry no longer reopens it. */
   readonly #withheld = new Map<Call, Write>()
   #saving: Promise<void> | undefined
 
@@ -24,10 +24,14 @@ export class Unsaved {
     return this.#cancellations.length > 0 || [...this.outcomes.keys()].some(({ kind }) => kind === 'run')
   }
 
+  addInput(write: Write | undefined): void {
+    this.#input = write
+  }
+
   add(call: Call, write: Write): void {
     // A step's stored failure fixes the order of what came before it.
     if (call.kind === 'run') this.noteDependent()
-    if (call.kind === 'call' && call.hasWaitedInVain) this.#withheld.set(call, write)
+    if (call.kind === 'call' && call.isFailedWait) this.#withheld.set(call, write)
     else this.outcomes.set(call, write)
   }
 
@@ -43,7 +47,7 @@ export class Unsaved {
 
   /** Stores everything so far. It returns no promise if there is nothing to wait for. */
   save(): Promise<void> | undefined {
-    if (!this.input && this.outcomes.size === 0 && this.#cancellations.length === 0) return this.#saving
+    if (!this.#input && this.outcomes.size === 0 && this.#cancellations.length === 0) return this.#saving
     const saving = this.#saveAfter(this.#saving).then(() => {
       if (this.#saving === saving) this.#saving = undefined
     })
@@ -52,14 +56,14 @@ export class Unsaved {
   }
 
   async store(call: Call, write: Write): Promise<void> {
-    call.stored = (await this.#journal.store(write)) ?? call.stored
+    call.noteStored((await this.#journal.store(write)) ?? call.stored)
   }
 
   async #saveAfter(earlier: Promise<void> | undefined): Promise<void> {
-    const { input } = this
+    const input = this.#input
     const outcomes = [...this.outcomes]
     const cancellations = this.#cancellations
-    this.input = undefined
+    this.#input = undefined
     this.outcomes.clear()
     this.#cancellations = []
     await earlier

@@ -2,11 +2,11 @@
 
 import { hasCode, TerminalError } from '../../base/errors.js'
 import { parse, type StandardSchema } from '../../wire/schema.js'
-import type { Call } from './call.js'
+import type { Call, Outcome } from './call.js'
 import { needsNewerServer } from './checks.js'
 import { checkSameChildren, isCreated, outcomeOfCall, sendChildren } from './children.js'
 import { SignalTimeoutError } from './errors.js'
-import type { Outcome, StepRunner } from './runner.js'
+import type { StepRunner } from './runner.js'
 import { changesOf, restore, snapshot } from './snapshot.js'
 import type { Children, Replay, StoredStep } from './types.js'
 
@@ -21,7 +21,7 @@ export class WaitSteps {
   /** The last request that creates or cancels each wait. */
   readonly #requests = new Map<Call, Promise<unknown>>()
   readonly #cancelling = new Set<Call>()
-  /** The waits that are being worked. A race removes its losers, and one that is awaited again gets a new entry. */
+  /** The waits in progress. A race removes its losers, and one that is awaited again gets a new entry. */
   readonly #current = new Map<Call, Wait>()
 
   constructor(runner: StepRunner) {
@@ -32,7 +32,7 @@ export class WaitSteps {
     const runner = this.#runner
     const { sequence } = runner
     this.#current.set(call, wait)
-    call.onLost = () => this.#cancel(call)
+    call.whenLost(() => this.#cancel(call))
     const isCurrent = () => this.#current.get(call) === wait
     if (call.kind === 'wait') runner.rules.warnIfSuspect(call)
     if (wait.children) checkSameChildren(runner.journal, call, wait.children)
@@ -41,22 +41,22 @@ export class WaitSteps {
       sequence.replay(call, received)
       return runner.deliver(call, (await this.#outcomeOf(call, wait)).outcome)
     }
-    // The replay is about to cancel it again, unless a retry takes another path.
+    // It lost a race in an earlier run. The replay will cancel it again, unless a retry takes another path.
     if (call.stored?.state === 'cancelled' || (wait.children && call.stored?.superseded)) await runner.postpone(call)
     if (wait.children && runner.dropIfLate(call, false)) return
     const creating = this.#create(call, wait, this.#requests.get(call))
     this.#requests.set(call, creating)
-    // A new wait can find an early signal. An upload cannot, and must not hold up other branches.
+    // A new wait can find a signal that precedes other outcomes, so they wait. Sending children delays nothing.
     if (!(await (wait.children ? creating : sequence.hold(creating)))) return
     if (isCurrent() && call.stored?.state === 'pending') await runner.park(call)
-    // A repeat of its cancellation can reach the server after the wait was reopened.
+    // A retried request to cancel it can reach the server after the wait was reopened.
     if (isCurrent() && call.stored?.state === 'cancelled') return this.work(call, wait)
-    // Until then, a race can still end it and return its signal.
+    // Until it is awaited, a race can still cancel it and leave its signal for the next wait.
     if (isCurrent()) await runner.untilAwaited(call)
     if (!isCurrent()) return
     const order = await sequence.arrive(call)
     const { outcome, replay } = await this.#outcomeOf(call, wait)
-    runner.hasAdvanced ||= !call.hasWaitedInVain
+    if (!call.isFailedWait) runner.noteAdvance()
     const after = call.after?.stored?.number
     const receipt = { number: call.stored?.number, order, replay: after === undefined ? replay : { ...replay, after } }
     if (isCurrent()) runner.deliver(call, outcome, call.write(receipt))
@@ -76,21 +76,21 @@ export class WaitSteps {
     if (!children) return await outcomeOf(call, schema, this.#runner.journal.hidesValues)
     const step = call.stored as StoredStep
     const outcome = await outcomeOfCall(this.#runner.journal.children, step, children)
-    // A receipt replaces the replay data.
+    // The write that stores the outcome's order replaces all of `replay`, so it must repeat the digests.
     const digests = step.replay?.digests ?? children.digests
     return { outcome, replay: digests && { digests } }
   }
 
-  /** Returns false if some of its children are not sent. */
+  /** Stores the wait unless it exists. Returns false if it stops before all of its children are sent. */
   async #create(call: Call, wait: Wait, earlier: Promise<unknown> | undefined): Promise<boolean> {
     const { journal, unsaved } = this.#runner
     if (isCreated(call) && !this.#cancelling.has(call)) return true
     // The save starts at once, because a later one can contain a cancellation that waits for this request.
     await Promise.all([earlier, unsaved.save()])
     if (isCreated(call)) return true
-    this.#runner.hasAdvanced ||= call.stored?.state !== 'cancelled'
+    if (call.stored?.state !== 'cancelled') this.#runner.noteAdvance()
     if (wait.children) return sendChildren(this.#runner, call, wait.children)
-    call.stored = await journal.store(call.write({ durationMs: wait.durationMs, order: 0 }))
+    call.noteStored(await journal.store(call.write({ durationMs: wait.durationMs, order: 0 })))
     return true
   }
 
@@ -116,13 +116,13 @@ export class WaitSteps {
 
   async #storeCancellation(call: Call): Promise<void> {
     this.#cancelling.add(call)
-    call.stored = await this.#runner.journal.store(call.write({ number: call.stored?.number, cancel: true }))
+    call.noteStored(await this.#runner.journal.store(call.write({ number: call.stored?.number, cancel: true })))
     this.#cancelling.delete(call)
     if (!call.stored) throw needsNewerServer(call.name, 'job.race')
   }
 }
 
-/** Returns the outcome of an ended sleep or wait, and what spares later runs its schema, which could differ then. */
+/** Returns the outcome of an ended sleep or wait. `replay` keeps the schema's result, which a deploy could change. */
 async function outcomeOf(
   { name, stored }: Call,
   schema?: StandardSchema,

@@ -9,7 +9,7 @@ import type { Call } from '../call.js'
 import type { IdempotencyKey } from '../rules.js'
 import type { StepRunner } from '../runner.js'
 
-/** The advice for a step that may not follow its own failure. */
+/** The advice in the error that refuses a repeat, for each reason. */
 const OLDER_SERVER = 'upgrade the server, give each item its own name, or retry inside the step'
 const NEW_KEY = 'give each item its own name, or retry inside the step or with the option retries'
 const OTHER_STEPS = `a retry cannot run it again, since other steps have started; ${NEW_KEY}`
@@ -28,7 +28,7 @@ export class RepeatedSteps {
   /** The last one that has read its key. A later failure in a parallel branch must not hide it. */
   readonly #keyedPredecessors = new Map<string, Predecessor>()
 
-  keyOf(runner: StepRunner, call: Call, { retries }: StepOptions): IdempotencyKey {
+  keyOf(runner: StepRunner, call: Call, options: StepOptions): IdempotencyKey {
     const predecessor = this.#predecessors.get(call.name)
     const keyed = this.#keyedPredecessors.get(call.name)
     // Version 0.4 stored no order and no failures. After a step that it stored, a new repeat must still be refused.
@@ -36,7 +36,7 @@ export class RepeatedSteps {
       this.#predecessors.delete(call.name)
       this.#keyedPredecessors.delete(call.name)
     }
-    const hasWaitedSince = ({ position }: Predecessor) => runner.waitedFrom >= position
+    const hasWaitedSince = ({ position }: Predecessor) => runner.lastWaitPosition >= position
     const isRetry = predecessor !== undefined && hasWaitedSince(predecessor) && !isPaced(call, predecessor)
     const isAmbiguous = keyed !== undefined && !hasWaitedSince(keyed) && !followsCall(call, keyed)
     const occurrence = isRetry ? predecessor.keyOccurrence : call.occurrence
@@ -47,18 +47,18 @@ export class RepeatedSteps {
         if (predecessor) runner.journal.warn(ambiguousKey(call, occurrence))
       },
       noteFailure: (hasReadKey) => {
-        if (retries !== undefined) return
+        if (options.retries !== undefined) return
         const failed = { call, keyOccurrence: occurrence, hasReadKey, position: runner.sequence.position }
         this.#predecessors.set(call.name, failed)
         if (hasReadKey) this.#keyedPredecessors.set(call.name, failed)
       },
       checkBeforeSave: () => {
-        if (isAmbiguous && !call.stored && retries === undefined) refuseRepeat(runner, keyed.call)
+        if (isAmbiguous && !call.stored && options.retries === undefined) refuseRepeat(runner, keyed.call)
       },
       checkAfterSave: () => {
         // An older server stores no failure, so a later run could not number the calls of this name in the same way.
-        if (predecessor && !predecessor.call.stored)
-          runner.halt(repeatedAfterError(predecessor.call, OLDER_SERVER), true)
+        const failed = predecessor?.call
+        if (failed && !failed.stored) runner.halt(repeatedAfterError(failed, OLDER_SERVER), true)
       }
     }
   }
@@ -73,8 +73,9 @@ function refuseRepeat(runner: StepRunner, failed: Call): never {
 }
 
 /**
- * Returns whether a wait since the step's failure was also the first wait after a success of it, and so is no backoff.
- * One that follows another failure does not count, since the retry loops of several steps can share its name.
+ * Returns whether the handler has paced a loop since the failure, instead of backing off. A wait paces if one of its
+ * name has directly followed a success of this step. One after any failure does not count: retry loops can share its
+ * name.
  */
 function isPaced(call: Call, { position }: Predecessor): boolean {
   const paces = new Set<string>()

@@ -11,7 +11,7 @@ import { className, prototypesOf } from './losses.js'
 const originals = new WeakMap<object, string[]>()
 let isInstalled = false
 
-export function awaitClass(error: object, classes: string[]): void {
+export function adoptClassLater(error: object, classes: string[]): void {
   originals.set(error, classes)
   if (isInstalled) return
   isInstalled = true

@@ -1,13 +1,13 @@
-/** What JSON drops from a step's result without an error, such as a `Response`'s status. Reading it fails by name. */
+/** Finds the properties that JSON silently drops from a result, such as a `Response`'s status. Reading one throws. */
 
 import { isObject } from '../../../base/errors.js'
 import { fieldOf, isError } from '../../../base/stored-error.js'
 import { isPlain, ownField } from '../snapshot.js'
-import type { Loss } from '../types.js'
+import type { Loss, Replay } from '../types.js'
 
 const LOSSES_MAX = 100
 
-/** Returns the prototypes of an object, without that of all objects. */
+/** Returns the prototype chain of an object, without `Object.prototype`. */
 export function prototypesOf(value: object): object[] {
   const prototype = Object.getPrototypeOf(value) as object | null
   return prototype && Object.getPrototypeOf(prototype) ? [prototype, ...prototypesOf(prototype)] : []
@@ -25,8 +25,8 @@ export function inheritedNames(value: object, all = false): string[] {
     .map(([name]) => name)
 }
 
-/** Returns the losses of a result that JSON accepts, if it has any. */
-export function lossesOf(result: unknown): Loss[] | undefined {
+/** Returns the losses of a result that JSON accepts as they are stored with its step, if it has any. */
+export function describeLosses(result: unknown): Replay | undefined {
   const losses: Loss[] = []
   const path: string[] = []
   const visit = (value: unknown): void => {
@@ -49,7 +49,7 @@ export function lossesOf(result: unknown): Loss[] | undefined {
     }
   }
   visit(result)
-  return losses.length > 0 ? losses : undefined
+  return losses.length > 0 ? { lost: losses } : undefined
 }
 
 /** Makes each lost property of a decoded result throw what `fail` returns. */
@@ -66,7 +66,7 @@ export function guardLosses(result: unknown, losses: Loss[] | undefined, fail: (
   }
 }
 
-/** Gives a property a getter until it is assigned. Copies and logs skip one that did not exist. */
+/** Gives a property a getter until it is assigned. A new property is not enumerable, so copies and logs skip it. */
 export function onRead(holder: object, name: string, get: () => unknown): void {
   Object.defineProperty(holder, name, {
     configurable: true,

@@ -1,18 +1,20 @@
-/** Stores what a step throws, so that the handler's `catch` decides alike in every run. */
+/** Copies what a step throws, and restores it by its class names, so that `catch` decides alike in every run. */
 
 import { types } from 'node:util'
 
 import { isObject, MillpondError, TerminalError } from '../../../base/errors.js'
 import { errorsIn, fieldOf, isError, redact, REDACTED } from '../../../base/stored-error.js'
 import { RetryAfterError, SnoozeError } from '../../delays.js'
-import { awaitClass } from './late-class.js'
-import { className, inheritedNames, onRead, prototypesOf } from './losses.js'
+import type { Failure } from '../call.js'
+import type { StepRunner } from '../runner.js'
 import { isPlain, mapValues, restore, snapshot } from '../snapshot.js'
-import type { ErrorClass, Journal } from '../types.js'
+import type { ErrorClass, Journal, StoredStep } from '../types.js'
+import { adoptClassLater } from './late-class.js'
+import { className, inheritedNames, onRead, prototypesOf } from './losses.js'
 
 /** The field with the names of an error's classes, its own first. */
 const CLASSES = '$classes'
-/** Marks one whose constructor does not inherit from `Error`, so that only a declaration can restore its class. */
+/** Marks an error whose constructor does not inherit from `Error`. Only the option `errors` can restore its class. */
 const UNRELATED = '$unrelated'
 const DEPTH_MAX = 8
 /** In characters. The error of an HTTP client can reach its sockets, so each of its fields has a share of its own. */
@@ -33,7 +35,7 @@ const STANDARD = [
 ]
 const BUILT_IN = prototypesByName([...STANDARD, MillpondError, TerminalError, RetryAfterError, SnoozeError])
 
-/** The prototypes of what steps have thrown in this process, and those that it has warned about, by queue and classes. */
+/** By `classKey`: the prototypes of what steps have thrown in this process, and the classes already warned about. */
 const learned = new Map<string, object>()
 const reported = new Set<string>()
 
@@ -82,7 +84,7 @@ export function errorSnapshot(thrown: unknown): unknown {
   }
 }
 
-/** Returns an object's fields. Its numbers and texts come first, and connections last, in case there is no room for all. */
+/** Returns an object's fields: primitives first, and instances such as sockets last, in case not all of them fit. */
 function fieldsOf(value: object): [string, unknown][] {
   if (Array.isArray(value)) return Object.entries(value)
   const own = isError(value) ? ['name', 'message', ...Object.getOwnPropertyNames(value)] : Object.keys(value)
@@ -94,76 +96,65 @@ function fieldsOf(value: object): [string, unknown][] {
     .sort(([, a], [, b]) => weight(a) - weight(b))
 }
 
-/** The classes with which the errors of one job are restored. */
-export class ErrorClasses {
-  readonly #journal: Journal
-  readonly #declared: readonly ErrorClass[]
-
-  constructor(journal: Journal, declared: readonly ErrorClass[] = []) {
-    this.#journal = journal
-    this.#declared = declared
-  }
-
-  learn(error: unknown): void {
-    for (const each of errorsIn(error).filter(isObject)) {
-      learned.set(this.#keyOf(prototypesOf(each).map(className)), Object.getPrototypeOf(each) as object)
-    }
-  }
-
-  /** Returns the error of a snapshot, or of `shown` if another SDK has stored the failure. */
-  restore(label: string, thrown: unknown, shown: unknown): { error: unknown; hasClass: boolean } {
-    const declared = prototypesByName(this.#declared)
-    let hasClass = true
-    const revive = (value: unknown): unknown => {
-      if (!isObject(value) || types.isDate(value)) return value
-      const copy = mapValues(value, revive) as Record<string, unknown>
-      delete copy[UNRELATED]
-      const { [CLASSES]: classes, ...fields } = copy
-      if (!Array.isArray(classes)) return this.#watchRedacted(label, copy)
-      if (classes[0] === 'Headers') return new Headers(fields as Record<string, string>)
-      if (classes[0] === 'Buffer') return Buffer.from(String(fields.latin1), 'latin1')
-      if (classes[0] === 'Set') return new Set(fields.items as unknown[])
-      if (classes[0] === 'Map')
-        return new Map((fields.items as [unknown, unknown][] | undefined)?.filter(Array.isArray))
-      const known = (classes as string[]).map((name) => declared.get(name) ?? BUILT_IN.get(name))
-      const exact = known[0] ?? learned.get(this.#keyOf(classes))
-      hasClass &&= exact !== undefined
-      const error = createError(exact ?? known.find(Boolean) ?? Error.prototype, fields)
-      if (!exact) awaitClass(error, classes as string[])
-      return this.#watchRedacted(label, error)
-    }
-    const plain = thrown === undefined ? { ...(shown as object), [CLASSES]: ['Error'] } : restore(thrown)
-    const classes = (fieldOf(plain, CLASSES) ?? ['Error']) as [string, ...string[]]
-    const isDeclared = BUILT_IN.has(classes[0]) || classes.some((name) => declared.has(name) && !BUILT_IN.has(name))
-    const key = this.#keyOf(classes)
-    if (!isDeclared && fieldOf(plain, UNRELATED) && !reported.has(key)) {
-      reported.add(key)
-      const remedy = 'add it to the option errors, so that instanceof and its methods work in every process'
-      this.#journal.warn(`the stored error of ${label} has the undeclared class ${classes[0]}; ${remedy}`)
-    }
-    return { error: revive(plain), hasClass }
-  }
-
-  /** Reports the use of a field that may only look like a credential, such as a cursor with an unusual name. */
-  #watchRedacted<Holder extends object>(label: string, holder: Holder): Holder {
-    for (const name of Array.isArray(holder) ? [] : Object.keys(holder)) {
-      if (fieldOf(holder, name) !== REDACTED || !/token$/i.test(name)) continue
-      onRead(holder, name, () => {
-        this.#journal.warn(
-          `the field ${name} of the stored error of ${label} is redacted; return such a value from a step`
-        )
-        return REDACTED
-      })
-    }
-    return holder
-  }
-
-  #keyOf(classes: unknown[]): string {
-    return `${this.#journal.job.queue} ${classes.join()}`
+/** Remembers the classes of an error and its causes, so that this process can restore them without a declaration. */
+export function learnClasses(journal: Journal, error: unknown): void {
+  for (const each of errorsIn(error).filter(isObject)) {
+    learned.set(classKey(journal, prototypesOf(each).map(className)), Object.getPrototypeOf(each) as object)
   }
 }
 
-/** Calls no constructor, whose parameters are unknown. Own fields stand in for the getters of private ones. */
+/** Rebuilds a step's error from its snapshot, or from the displayed `error` if another SDK has stored the failure. */
+export function restoreError({ journal, settings }: StepRunner, label: string, step: StoredStep): Failure {
+  const thrown = step.replay?.thrown
+  const declared = prototypesByName(settings.errors ?? [])
+  let hasClass = true
+  const revive = (value: unknown): unknown => {
+    if (!isObject(value) || types.isDate(value)) return value
+    const copy = mapValues(value, revive) as Record<string, unknown>
+    delete copy[UNRELATED]
+    const { [CLASSES]: classes, ...fields } = copy
+    if (!Array.isArray(classes)) return watchRedacted(journal, label, copy)
+    if (classes[0] === 'Headers') return new Headers(fields as Record<string, string>)
+    if (classes[0] === 'Buffer') return Buffer.from(String(fields.latin1), 'latin1')
+    if (classes[0] === 'Set') return new Set(fields.items as unknown[])
+    if (classes[0] === 'Map') return new Map((fields.items as [unknown, unknown][] | undefined)?.filter(Array.isArray))
+    const known = (classes as string[]).map((name) => declared.get(name) ?? BUILT_IN.get(name))
+    const exact = known[0] ?? learned.get(classKey(journal, classes))
+    hasClass &&= exact !== undefined
+    const error = createError(exact ?? known.find(Boolean) ?? Error.prototype, fields)
+    if (!exact) adoptClassLater(error, classes as string[])
+    return watchRedacted(journal, label, error)
+  }
+  const plain = thrown === undefined ? { ...(step.error as object), [CLASSES]: ['Error'] } : restore(thrown)
+  const classes = (fieldOf(plain, CLASSES) ?? ['Error']) as [string, ...string[]]
+  const isDeclared = BUILT_IN.has(classes[0]) || classes.some((name) => declared.has(name) && !BUILT_IN.has(name))
+  const key = classKey(journal, classes)
+  if (!isDeclared && fieldOf(plain, UNRELATED) && !reported.has(key)) {
+    reported.add(key)
+    const remedy = 'add it to the option errors, so that instanceof and its methods work in every process'
+    journal.warn(`the stored error of ${label} has the undeclared class ${classes[0]}; ${remedy}`)
+  }
+  const error = revive(plain)
+  return { error, replayed: { hasClass, retryCount: step.replay?.retryCount } }
+}
+
+/** Reports the use of a field that may only look like a credential, such as a cursor with an unusual name. */
+function watchRedacted<Holder extends object>(journal: Journal, label: string, holder: Holder): Holder {
+  for (const name of Array.isArray(holder) ? [] : Object.keys(holder)) {
+    if (fieldOf(holder, name) !== REDACTED || !/token$/i.test(name)) continue
+    onRead(holder, name, () => {
+      journal.warn(`the field ${name} of the stored error of ${label} is redacted; return such a value from a step`)
+      return REDACTED
+    })
+  }
+  return holder
+}
+
+function classKey(journal: Journal, classes: unknown[]): string {
+  return `${journal.job.queue} ${classes.join()}`
+}
+
+/** Creates an error without its constructor, whose parameters are unknown. Own fields replace its getters. */
 function createError(prototype: object, fields: object): Error {
   const error = Object.setPrototypeOf(new Error(), prototype) as Error
   for (const [name, value] of Object.entries(fields)) {

@@ -4,25 +4,25 @@ import { TerminalError } from '../../../base/errors.js'
 import { errorsIn, fieldOf } from '../../../base/stored-error.js'
 import type { StepOptions } from '../../../wire/step-types.js'
 import { SnoozeError } from '../../delays.js'
-import type { Call, Failure } from '../call.js'
+import type { Call, Outcome } from '../call.js'
 import { refusal } from '../checks.js'
 import { storeIfPossible } from '../ending.js'
 import type { Feature, IdempotencyKey, StepRules } from '../rules.js'
 import type { StepRunner } from '../runner.js'
-import type { Replay, StepKey, StoredStep } from '../types.js'
+import type { StepKey, StoredStep } from '../types.js'
 import { RepeatedSteps } from './keys.js'
-import { guardLosses, lossesOf } from './losses.js'
-import { ErrorClasses, errorSnapshot } from './replayed-error.js'
+import { describeLosses, guardLosses } from './losses.js'
+import { errorSnapshot, learnClasses, restoreError } from './replayed-error.js'
 import { hasSiblings, warnIfCompensated } from './stacks.js'
 
 const FUTILE_SNOOZES_MAX = 100
-/** Counts them across workers. It is stored as a superseded failure, the only kind of step that can be rewritten. */
+/** Counts futile snoozes across workers. It is a superseded failure, the only kind of step that can be rewritten. */
 const SNOOZE_COUNTER: StepKey = { kind: 'run', name: 'snooze after a caught failure', occurrence: 1 }
 
 export class InferredRules implements StepRules {
+  readonly describeResult = describeLosses
   readonly hasSiblings = hasSiblings
   readonly #runner: StepRunner
-  readonly #classes: ErrorClasses
   readonly #repeats = new RepeatedSteps()
   /** The latest wait for each signal. */
   readonly #latestWaits = new Map<string, Call>()
@@ -34,7 +34,6 @@ export class InferredRules implements StepRules {
 
   constructor(runner: StepRunner) {
     this.#runner = runner
-    this.#classes = new ErrorClasses(runner.journal, runner.settings.errors)
   }
 
   /** Unwinding would run the handler's `catch`, so such a handler goes on until the stop's timeout has passed. */
@@ -52,8 +51,8 @@ export class InferredRules implements StepRules {
   }
 
   passedOn(reason: unknown): Call[] {
-    const { failed, origins, sequence } = this.#runner
-    const passed = errorsIn(reason, origins).flatMap((error) => origins.get(error) ?? [])
+    const { failed, callsByError, sequence } = this.#runner
+    const passed = errorsIn(reason, callsByError).flatMap((error) => callsByError.get(error) ?? [])
     // An error whose message ends with that of a step wraps it too, but only if it directly follows an outcome. After
     // other I/O it can be that I/O's own error, with the same text.
     const text = fieldOf(reason, 'message')
@@ -81,32 +80,24 @@ export class InferredRules implements StepRules {
     return this.#repeats.keyOf(this.#runner, call, options)
   }
 
-  describeResult(result: unknown): Replay | undefined {
-    const lost = lossesOf(result)
-    return lost && { lost }
-  }
-
   describeError(error: unknown): unknown {
-    this.#classes.learn(error)
+    learnClasses(this.#runner.journal, error)
     return errorSnapshot(error)
   }
 
-  restore(call: Call, { state, result, error, replay }: StoredStep): { value: unknown } | Failure {
-    if (state === 'failed') {
-      const restored = this.#classes.restore(call.label, replay?.thrown, error)
-      return { error: restored.error, replayed: { hasClass: restored.hasClass, retryCount: replay?.retryCount } }
-    }
-    guardLosses(result, replay?.lost, (problem) => this.#runner.halt(refusal(call.name, problem)))
-    return { value: result }
+  restore(call: Call, step: StoredStep): Outcome {
+    if (step.state === 'failed') return restoreError(this.#runner, call.label, step)
+    guardLosses(step.result, step.replay?.lost, (problem) => this.#runner.halt(refusal(call.name, problem)))
+    return { value: step.result }
   }
 
   warnIfSuspect(call: Call): void {
     if (call.kind === 'run') return void warnIfCompensated(this.#runner, call)
     const earlier = this.#latestWaits.get(call.name)
     this.#latestWaits.set(call.name, call)
-    if (call.stored || earlier?.state !== 'open' || earlier === call || earlier.hasLost) return
+    if (call.stored || earlier?.state !== 'open' || earlier === call || earlier.hasLostRace) return
     // An open wait that began together with a call that has ended has probably lost a `Promise.race`.
-    if (!this.#runner.answeredPositions.has(earlier.position)) return
+    if (!this.#runner.deliveredPositions.has(earlier.position)) return
     const remedy = 'to end a wait that loses a race, pass it to job.race and to nothing else'
     this.#runner.journal.warn(`${call.label} began beside an earlier one, which gets the next signal; ${remedy}`)
   }
