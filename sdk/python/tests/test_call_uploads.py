@@ -6,6 +6,7 @@ import pytest
 from support import WAIT, extend_tasks, failure
 
 from millpond import Millpond, MillpondError, current_job
+from millpond._context import current_run
 from millpond._declarations import Declarations
 from millpond._operation import run
 from millpond._tasks.execution import Execution
@@ -40,7 +41,7 @@ def test_an_upload_survives_a_size_limit_a_lost_response_a_stop_and_a_full_quota
     def stop_at_the_first_page(jobs):
         yield
         if jobs[0].data == 0:
-            current_job()._stop_between_steps()
+            current_run().attempt.stop_between_steps()
 
     proxy.before = before
     lost = proxy.lose_once(":call", b"stored")

@@ -8,6 +8,7 @@ from pydantic import BaseModel, Field
 from sample_codec import Scrambler
 
 from millpond import Millpond, TerminalError, current_job
+from millpond._context import current_run
 
 
 class Booking(BaseModel):
@@ -65,7 +66,7 @@ def test_it_gets_them_after_a_cancellation_in_the_first_step_and_keeps_them(loca
 def test_an_input_that_parsing_leaves_as_it_is_costs_no_write(local, drain):
     @local.queue_task(on_failure="release")
     def book(booking: Booking):
-        return current_job()._steps is None
+        return current_run().steps is None
 
     handle = book.enqueue(Booking())
     drain()

@@ -302,7 +302,7 @@ class World(Simulation):
         try:
             data = await self.call(current_job(), "receive_signal", node.signal, timeout=node.seconds)
         except asyncio.CancelledError:
-            if self.execution.context._steps.gate.is_open:
+            if self.execution.task_run.steps.gate.is_open:
                 self.open_waits.remove(site)
             raise
         except SignalTimeoutError:

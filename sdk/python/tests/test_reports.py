@@ -11,6 +11,7 @@ from support import WAIT, extend_tasks, failure, finish, unknown_field
 from test_streams import send, shown
 
 from millpond import Millpond, SnoozeError, current_job
+from millpond._context import current_run
 from millpond._streams.buffer import ChunkBuffer
 from millpond._worker.reporter import Reporter
 from millpond.testing import TestJob
@@ -89,9 +90,9 @@ def test_a_run_after_a_stop_logs_only_what_the_stopped_one_had_not(local, drain,
         job.step("first", int)
         job.log("half")
         if len(runs) == 1 and is_between_steps:
-            job._stop_between_steps()
+            current_run().attempt.stop_between_steps()
         elif len(runs) == 1:
-            job._cancel("the worker is stopping")
+            current_run().attempt.cancel("the worker is stopping")
             return job.cancelled
         job.log("whole")
         job.step("second", int)

@@ -8,6 +8,7 @@ import pytest
 from simulation import Simulation
 
 from millpond import current_job
+from millpond._context import current_run
 
 
 @contextmanager
@@ -17,13 +18,13 @@ def atomic():
 
 def plain():
     job = current_job()
-    job.step("first", job._stop_between_steps)
+    job.step("first", current_run().attempt.stop_between_steps)
     job.step("second", int)
 
 
 async def awaited():
     job = current_job()
-    await job.astep("first", job._stop_between_steps)
+    await job.astep("first", current_run().attempt.stop_between_steps)
     await job.astep("second", int)
 
 
@@ -53,7 +54,7 @@ def with_commit():
 def with_retries():
     job = current_job()
     with atomic():
-        job.step("first", job._stop_between_steps)
+        job.step("first", current_run().attempt.stop_between_steps)
         job.using(retries=1).step("second", int)
 
 

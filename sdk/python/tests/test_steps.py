@@ -501,9 +501,11 @@ def test_jobs_that_shared_a_crashed_process_keep_their_steps(tasks, worker):
 @pytest.mark.parametrize("concurrency", ["1", "8"])
 def test_a_stopping_worker_releases_its_job_between_steps(tasks, worker, concurrency):
     extend_tasks("""
+        from millpond._context import current_run
+
         def pay(name):
             record(name)
-            while name == "a" and not current_job()._is_stopping:
+            while name == "a" and not current_run().attempt.is_stopping:
                 time.sleep(0.02)
 
         @app.task
@@ -523,11 +525,12 @@ def test_a_stopping_worker_releases_its_job_between_steps(tasks, worker, concurr
 def test_a_stopping_worker_lets_a_transaction_around_steps_commit(tasks, worker):
     extend_tasks("""
         import sqlite3
+        from millpond._context import current_run
 
         def pay(database, name):
             database.execute("insert into paid values (?)", [name])
             record(name)
-            while not current_job()._is_stopping:
+            while not current_run().attempt.is_stopping:
                 time.sleep(0.02)
 
         @app.task

@@ -43,13 +43,15 @@ STEPS = """
         return current_job().step("second", wait, "second")
 """
 PROGRAMS = """
+    from millpond._context import current_run
+
     def note(name, fails=0):
         with open("steps.log", "a") as file:
             print(name, file=file)
         noted = Path("steps.log").read_text().split()
         # The stop arrives during this step. A coroutine's step must not block the loop that reads it.
         while len(noted) >= int(os.environ["STEPS"]) and current_job().queue == "children":
-            if current_job()._is_stopping:
+            if current_run().attempt.is_stopping:
                 break
             time.sleep(0.01)
         if noted.count(name) <= fails:

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from datetime import timedelta
 from typing import Any, Literal, TypeAlias, get_args
 
-from ._running import encoded_attempts, running
+from ._running import encoded_attempts, jobs_with_codec, running
 
 Hold: TypeAlias = Literal["queue", "group", "limit"]
 
@@ -176,7 +176,7 @@ def hides_values() -> bool:
     """Returns whether an error can become that of a job with a codec. Errors are stored without encoding."""
     job = running.get(None)
     # A thread that a task starts does not inherit its job.
-    return job._client.coder.has_codec if job else bool(encoded_attempts)
+    return job in jobs_with_codec if job else bool(encoded_attempts)
 
 
 def invalid_field(field: str, value: object, expected: str) -> MillpondError:

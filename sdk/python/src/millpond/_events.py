@@ -11,6 +11,7 @@ from ._context import JobContext, describe, task_logger
 from ._integrations import sentry
 from ._operation import Loop, wait_for
 from ._records import Wire
+from ._steps.task_run import TaskRun
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,11 +49,12 @@ def event_after(verb: str, attempt: Wire, stored: Wire) -> EventName:
 class Announcement:
     """Calls the listeners of one event in order. An error in one is logged, and does not affect the others."""
 
-    def __init__(self, name: EventName, event: CompletedEvent | FailureEvent) -> None:
+    def __init__(self, name: EventName, event: CompletedEvent | FailureEvent, task_run: TaskRun) -> None:
         self.event = event
         self._name = name
-        self._listeners = list(event.job._client.hooks.listeners[name])
-        if on_stored := event.job._on_stored:
+        self._attempt = task_run.attempt
+        self._listeners = list(self._attempt.client.hooks.listeners[name])
+        if on_stored := task_run.on_stored:
             self._listeners.insert(0, lambda _: on_stored(name))
         self.is_async = bool(self._listeners) and all(map(inspect.iscoroutinefunction, self._listeners))
 
@@ -69,10 +71,9 @@ class Announcement:
 
     @contextmanager
     def _isolated(self) -> Iterator[None]:
-        job = self.event.job
-        with sentry.scope(job):
+        with sentry.scope(self.event.job):
             try:
                 yield
             except (Exception, SystemExit) as error:  # noqa: BLE001 - the job is already settled
                 sentry.capture(error)
-                task_logger().exception("a listener of %s raised for %s", self._name, describe(job._job))
+                task_logger().exception("a listener of %s raised for %s", self._name, describe(self._attempt.job))

@@ -1,7 +1,5 @@
-"""Calls the function of a step, and lets it know which step it is."""
+"""The step whose function the current thread or coroutine runs."""
 
-import inspect
-from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 
@@ -40,30 +38,3 @@ def current_step() -> StepContext:
     if step := running_step.get():
         return step
     raise RuntimeError("current_step() works only in the function of a step")
-
-
-@dataclass(slots=True)
-class StepCall:
-    step: StepContext
-    identity: str
-    try_number: int
-    function: Callable[[], object]
-
-    def run(self) -> object:
-        token = running_step.set(self.step)
-        try_token = running_try.set(StepTry(self.step.job_id, self.identity, self.try_number))
-        try:
-            return self.function()
-        finally:
-            running_try.reset(try_token)
-            running_step.reset(token)
-
-    async def arun(self) -> object:
-        token = running_step.set(self.step)
-        try_token = running_try.set(StepTry(self.step.job_id, self.identity, self.try_number))
-        try:
-            result = self.function()
-            return await result if inspect.isawaitable(result) else result
-        finally:
-            running_try.reset(try_token)
-            running_step.reset(token)

@@ -1,13 +1,11 @@
 """What `job.using()` and a race return."""
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Generic, NamedTuple, ParamSpec, TypeVar, cast
+from typing import Generic, NamedTuple, ParamSpec, TypeVar, cast
 
 from ._operation import arun, run
 from ._steps.step import StepOptions, run_step
-
-if TYPE_CHECKING:
-    from ._steps.methods import StepMethods
+from ._steps.task_run import TaskRun
 
 K = TypeVar("K")
 P = ParamSpec("P")
@@ -23,12 +21,12 @@ class RaceWinner(NamedTuple, Generic[K, R]):
 class StepsWithOptions:
     """The steps of a job, with the options of `job.using()`."""
 
-    def __init__(self, context: "StepMethods", options: StepOptions) -> None:
-        self._context = context
+    def __init__(self, task_run: TaskRun, options: StepOptions) -> None:
+        self._run = task_run
         self._options = options
 
     def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        return cast(R, run(run_step(*self._context._blocking("step"), self._options, name, function, args, kwargs)))
+        return cast(R, run(run_step(*self._run.blocking("step"), self._options, name, function, args, kwargs)))
 
     async def astep(self, name: str, function: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        return cast(R, await arun(run_step(*self._context._awaited(), self._options, name, function, args, kwargs)))
+        return cast(R, await arun(run_step(*self._run.awaited(), self._options, name, function, args, kwargs)))

@@ -4,7 +4,6 @@
 # mypy: disable-error-code="overload-overlap"
 
 import itertools
-from abc import ABC, abstractmethod
 from collections.abc import Coroutine, Iterable
 from typing import Any, Literal, TypeAlias, TypedDict, TypeVar, Unpack, cast, overload
 
@@ -12,8 +11,7 @@ from .._errors import CallError
 from .._operation import arun, run
 from .._options import Duration
 from .._send import PreparedJob
-from .._steps.lanes import Lane
-from .._steps.runner import Steps
+from .._steps.task_run import TaskRun
 from .request import CHILDREN_MAX, CallRequest
 from .run import run_call
 
@@ -32,14 +30,8 @@ class CallOptions(TypedDict, total=False):
     """Leaves the jobs running if the caller fails or is cancelled, or the call times out. Default: false."""
 
 
-class CallMethods(ABC):
-    _unstarted_calls = 0
-
-    @abstractmethod
-    def _blocking(self, method: str) -> tuple[Steps, Lane]: ...
-
-    @abstractmethod
-    def _awaited(self) -> tuple[Steps, Lane]: ...
+class CallMethods:
+    _run: TaskRun
 
     def call(self, name: str, job: PreparedJob[A], /, *, timeout: Duration | None = None, detached: bool = False) -> A:
         """Sends the job once, suspends this one until it has ended, and returns its result.
@@ -48,7 +40,7 @@ class CallMethods(ABC):
         job is cancelled then, and when this one ends without completing.
         """
         request = CallRequest(name, [job], timeout, detached, is_single=True)
-        return cast(A, run(run_call(*self._blocking("call"), request)))
+        return cast(A, run(run_call(*self._run.blocking("call"), request)))
 
     def acall(
         self, name: str, job: PreparedJob[A], /, *, timeout: Duration | None = None, detached: bool = False
@@ -156,7 +148,7 @@ class CallMethods(ABC):
         An iterable is read whole. A tuple keeps up to four types. A full disk snoozes the job for 5 s.
         """
         request = CallRequest(name, _listed(jobs), timeout, detached, return_exceptions)
-        return run(run_call(*self._blocking("call_all"), request))
+        return run(run_call(*self._run.blocking("call_all"), request))
 
     @overload
     def acall_all(
@@ -253,12 +245,12 @@ class CallMethods(ABC):
         return self._coroutine_for(CallRequest(name, _listed(jobs), timeout, detached, return_exceptions))
 
     def _coroutine_for(self, request: CallRequest) -> _Async[Any]:
-        self._unstarted_calls += 1
+        self._run.count_unstarted_calls(1)
         return self._acall(request)
 
     async def _acall(self, request: CallRequest) -> Any:
-        self._unstarted_calls -= 1
-        return await arun(run_call(*self._awaited(), request))
+        self._run.count_unstarted_calls(-1)
+        return await arun(run_call(*self._run.awaited(), request))
 
 
 def _listed(jobs: Any) -> Any:

@@ -46,7 +46,7 @@ def _read(steps: Steps, step: Wire, request: CallRequest) -> Operation[list[Any]
 
 
 def _values(steps: Steps, request: CallRequest, failed_count: int, children: list[Wire]) -> Operation[list[Any]]:
-    client = steps.context._client
+    client = steps.attempt.client
     for child in children:
         job = request.jobs[child["index"]]
         if child.get("existing") and job._task and job.fields.get("dedup_key"):

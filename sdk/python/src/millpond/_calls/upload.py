@@ -28,7 +28,7 @@ class Upload:
         self._call = call
         self._request = request
         self._fields = fields | {"name": call.key.name, "occurrence": call.key.occurrence}
-        self._sender = Sender(steps.context._client)
+        self._sender = Sender(steps.attempt.client)
 
     @property
     def _is_unfinished(self) -> bool:
@@ -50,7 +50,7 @@ class Upload:
                 steps.check_upload()
                 steps.note_effect()
                 yield Shielded(steps.gate.guard(self._send_page()))
-            if self._is_unfinished and steps.context._is_stopping:
+            if self._is_unfinished and steps.attempt.is_stopping:
                 yield from steps.suspension.hold_while_stopping(lane, call, lambda: True)
 
     def _send_page(self) -> Operation[None]:
@@ -59,7 +59,7 @@ class Upload:
         layers = self._sender.client.middleware.send if page else []
         send = functools.partial(self._send, offset, page)
         try:
-            with self._steps.context._as_current():
+            with self._steps.attempt.as_current():
                 yield from around_send(layers, [job.queue for job in page], list(map(with_id, page)), send)
         except MillpondError as error:
             error.message = f"call {self._request.name!r}: {error}"

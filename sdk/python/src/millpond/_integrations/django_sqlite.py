@@ -4,11 +4,11 @@ from contextlib import suppress
 from typing import Any
 from weakref import WeakSet
 
-from .._context import JobContext, running
+from .._running import RunningJob, running
 
 _BUSY_TIMEOUT_MS = 30_000
 
-_has_waited: WeakSet[JobContext] = WeakSet()
+_has_waited: WeakSet[RunningJob] = WeakSet()
 
 
 def prepare_for_web(connection: Any, **_: object) -> None:

@@ -1,12 +1,10 @@
 """Reports failed attempts to Sentry, once the application has initialized sentry-sdk 2 or later."""
 
 import sys
-from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Any
 
-from .._context import JobContext
-from .._errors import JobSuspended, SnoozeError
+from .._running import RunningJob
 from .tracing import harmless
 
 _FLUSH_TIMEOUT = 2.0
@@ -21,17 +19,7 @@ def is_active() -> bool:
     return _sdk() is not None
 
 
-def middleware(job: JobContext) -> Iterator[None]:
-    with scope(job, is_nested=job._rules.is_batch):
-        try:
-            yield
-        except BaseException as error:
-            if not isinstance(error, SnoozeError | JobSuspended) and not job._is_abandoned:
-                capture(error)
-            raise
-
-
-def scope(job: JobContext, *, is_nested: bool = False) -> ExitStack:
+def scope(job: RunningJob, *, is_nested: bool = False) -> ExitStack:
     """Enters a scope whose user, tags and breadcrumbs do not reach other jobs.
 
     One that is nested in that of a batch handler's call keeps the call's breadcrumbs and trace.

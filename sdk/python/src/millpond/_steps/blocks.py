@@ -9,9 +9,8 @@ import traceback
 from collections.abc import Iterable, Iterator
 from types import CodeType, FrameType
 
-from .._step_call import StepCall
 from .branches import Branches, frames_of
-from .call import Call, current_task
+from .call import Call, StepCall, current_task
 
 _CALLER_OF_TASKS = "millpond._tasks.execution"
 

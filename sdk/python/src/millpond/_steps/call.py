@@ -1,6 +1,7 @@
 """One call of a step, sleep or wait, and how its thread or coroutine blocks."""
 
 import asyncio
+import inspect
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -9,6 +10,7 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 from .._records import Wire
+from .._step_call import StepContext, StepTry, running_step, running_try
 
 
 class StepKey(NamedTuple):
@@ -133,3 +135,32 @@ class Park:
             self.call.stop_listening()
             if timer:
                 timer.cancel()
+
+
+@dataclass(slots=True)
+class StepCall:
+    """Calls the function of a step, with `current_step()` set."""
+
+    step: StepContext
+    identity: str
+    try_number: int
+    function: Callable[[], object]
+
+    def run(self) -> object:
+        token = running_step.set(self.step)
+        try_token = running_try.set(StepTry(self.step.job_id, self.identity, self.try_number))
+        try:
+            return self.function()
+        finally:
+            running_try.reset(try_token)
+            running_step.reset(token)
+
+    async def arun(self) -> object:
+        token = running_step.set(self.step)
+        try_token = running_try.set(StepTry(self.step.job_id, self.identity, self.try_number))
+        try:
+            result = self.function()
+            return await result if inspect.isawaitable(result) else result
+        finally:
+            running_try.reset(try_token)
+            running_step.reset(token)

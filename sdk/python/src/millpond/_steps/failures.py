@@ -70,7 +70,7 @@ class Failures:
         self._by_error |= {id(each): call for each in (error, *leaves(error))}
         if isinstance(error, asyncio.CancelledError):
             self._interrupted = call
-        elif self._gate.context._has_ended:
+        elif self._gate.attempt.has_ended:
             self._unseen.add(call)
         elif call.key.kind == "call" and call.task:
             gather = owning_gather(call.task)
@@ -140,15 +140,15 @@ class Failures:
             yield from self._show(unsaved)
 
     def after_error(self, error: BaseException, *, has_run_steps: bool) -> Operation[Blame]:
-        context = self._gate.context
+        attempt = self._gate.attempt
         calls = self._passed_on(error)
         is_final = self.is_final(error)
-        is_terminal = not context._rules.retries(error)
+        is_terminal = not attempt.rules.retries(error)
         ends_job = (is_terminal or is_final) and not isinstance(chosen_outcome(error), SnoozeError)
         repeated = [call for call in calls if self._is_repeated(call, is_terminal, ends_job)]
         unknown = [call for call in repeated if is_unknown(call.error)]
         # `retry_on` may list the class that is missing.
-        may_run_again = not is_terminal or (bool(unknown) and not context._rules.forbids_retry(error))
+        may_run_again = not is_terminal or (bool(unknown) and not attempt.rules.forbids_retry(error))
         known = [call for call in repeated if call not in unknown]
         runs_again = bool(repeated) and may_run_again and (yield from self._are_old(known))
         if not isinstance(error, SnoozeError):
@@ -179,7 +179,7 @@ class Failures:
 
     def _are_old(self, calls: list[Call]) -> Operation[bool]:
         """Returns whether each failure was replayed from an attempt that has already failed."""
-        recent = [call for call in calls if not _is_from_earlier_attempt(call, self._gate.context.retry_count)]
+        recent = [call for call in calls if not _is_from_earlier_attempt(call, self._gate.attempt.retry_count)]
         if not recent:
             return True
         if not all(call.is_replayed and "attempt" in replay_of(call.entry) for call in recent):
@@ -246,7 +246,7 @@ class Failures:
 
     def _quoted(self, error: BaseException) -> Call | None:
         """Returns the latest failure whose message the task has put in its own error."""
-        if not self._calls or not _is_raised_by_task(error, self._gate.context._rules.module):
+        if not self._calls or not _is_raised_by_task(error, self._gate.attempt.rules.module):
             return None
         # It wraps other I/O, which can fail with the same text.
         if (inner := error.__cause__ or error.__context__) and id(inner) not in self._by_error:

@@ -2,22 +2,20 @@
 
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, NoReturn, TypeVar
+from typing import NoReturn, TypeVar
 
+from .._attempt.state import AttemptState
 from .._errors import JobSuspended, TaskInterrupted, TerminalError
 from .._operation import Operation
 from .._records import Wire
 from .call import current_task
 from .store import StaleLease
 
-if TYPE_CHECKING:
-    from .._context import JobContext
-
 T = TypeVar("T")
 
 
 class Gate:
-    def __init__(self, context: "JobContext") -> None:
+    def __init__(self, attempt: AttemptState) -> None:
         self.lock = threading.RLock()
         """Guards all the state of the run. It is never held during I/O."""
         self.verdict: BaseException | None = None
@@ -26,11 +24,11 @@ class Gate:
         self.snoozes: list[BaseException] = []
         """Those of steps with `retries`. The task never sees them, so their holds apply however it ends."""
         self.is_stale = False
-        self.context = context
+        self.attempt = attempt
 
     @property
     def is_open(self) -> bool:
-        return not (self.verdict or self.context._is_cancelled or self.context._has_ended)
+        return not self.verdict and self.attempt.is_running
 
     @property
     def is_suspended(self) -> bool:
@@ -40,12 +38,12 @@ class Gate:
         """Raises no `Exception`, because a loop that retries a step would never end."""
         if self.verdict:
             _stop_branch(self.verdict if self.is_suspended else TaskInterrupted(str(self.verdict)))
-        if self.context.cancelled:
-            _stop_branch(TaskInterrupted(self.context._cause))
+        if self.attempt.notice_cancellation():
+            _stop_branch(TaskInterrupted(self.attempt.cause))
 
     def check_open(self) -> None:
         self.check_verdict()
-        if self.context._has_ended:
+        if self.attempt.has_ended:
             _stop_branch(TaskInterrupted("a step, sleep or wait cannot go on after its task has ended"))
 
     def halt(self, verdict: BaseException) -> NoReturn:
@@ -88,9 +86,9 @@ class Gate:
         except Exception as error:
             with self.lock:
                 self.is_stale |= isinstance(error, StaleLease)
-                if self.is_stale and not self.context._is_cancelled:
-                    self.context._cancel("the job lost its lease")
-                if not self.verdict and not self.context._is_cancelled:
+                if self.is_stale and not self.attempt.is_cancelled:
+                    self.attempt.cancel("the job lost its lease", may_time_out=False)
+                if not self.verdict and not self.attempt.is_cancelled:
                     self.verdict = error
                 self.check_verdict()
             raise

@@ -85,7 +85,7 @@ class Lane:
     def patience(self, activity: Activity, since: float) -> float:
         """Returns the time until which the run waits for branches that are not in a call."""
         seconds = max(BUSY_WAIT if activity is Activity.BUSY else GRACE, self._journal.linger) if activity else 0
-        return self._gate.context._time_after(since, seconds)
+        return self._gate.attempt.time_after(since, seconds)
 
 
 class LoopLane(Lane):

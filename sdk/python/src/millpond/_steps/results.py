@@ -107,7 +107,7 @@ class Results:
     def _fields(self, value: object) -> Wire:
         text = encode(value)
         # The server checks the size of an encoded result.
-        if len(text) > _RESULT_BYTES_MAX and not self._gate.context._client.coder.has_codec:
+        if len(text) > _RESULT_BYTES_MAX and not self._gate.attempt.client.coder.has_codec:
             self._gate.fail(f"step {self._name!r} ran, but its result has {len(text)} bytes, limit {_RESULT_BYTES_MAX}")
         return {} if value is None else {"result": json.loads(text)}
 
@@ -117,7 +117,7 @@ class Results:
             found.append({"path": path})
             return {"batch_id": value.id, "final": final} | ({"report": value._report} if value.skipped else {})
         if isinstance(value, JobHandle):
-            names = (name for name, task in self._gate.context._tasks.items() if task._rules.types is value._types)
+            names = (name for name, task in self._gate.attempt.tasks.items() if task._rules.types is value._types)
             found.append({"path": path, "task": next(names, None)})
             return {name: getattr(value, name) for name in ("queue", "id", "created", "reason")}
         if isinstance(value, dict) and len(path) < _HANDLE_DEPTH_MAX:
@@ -127,8 +127,8 @@ class Results:
         return value
 
     def _handle(self, fields: Wire, task_name: str | None) -> object:
-        context = self._gate.context
+        attempt = self._gate.attempt
         if "batch_id" in fields:
-            return JobBatch(context._client, fields["batch_id"], fields["final"], fields.get("report"))
-        task = context._tasks.get(task_name or "")
-        return JobHandle(context._client, **fields)._with_types(task._rules.types if task else None)
+            return JobBatch(attempt.client, fields["batch_id"], fields["final"], fields.get("report"))
+        task = attempt.tasks.get(task_name or "")
+        return JobHandle(attempt.client, **fields)._with_types(task._rules.types if task else None)

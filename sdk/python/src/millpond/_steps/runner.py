@@ -7,27 +7,30 @@ run gets that outcome in the same order. The exception is the error that ended a
 import asyncio
 import re
 import threading
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, NoReturn
+from contextvars import Context
+from typing import NoReturn
 
+from .._attempt.state import AttemptState
 from .._errors import JobSuspended, MillpondError, TerminalError, invalid_field, leaves
 from .._operation import Operation, Sleep
 from .._records import Wire
+from .._running import running
 from .._step_call import running_step
 from .blocks import can_unwind
 from .branches import Activity, Branches
 from .call import Call, current_task
+from .emitter import Emitter
 from .failures import Blame, Failures
 from .gate import Gate
 from .journal import Journal
 from .lanes import CHECK_INTERVAL, Lane, LoopLane
+from .logbook import Logbook
 from .repeats import Repeats
 from .store import InlineSteps, ServerSteps, StaleLease
 from .suspension import Suspension
 from .writer import POLL_INTERVAL, Write, Writer
-
-if TYPE_CHECKING:
-    from .._context import JobContext
 
 _NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+")
 _NAME_BYTES_MAX = 255
@@ -35,17 +38,28 @@ _REFUSED_CALLS_MAX = 10
 
 
 class Steps:
-    def __init__(self, context: "JobContext", store: InlineSteps | ServerSteps, listing: Wire) -> None:
-        self.context = context
+    def __init__(
+        self,
+        attempt: AttemptState,
+        store: InlineSteps | ServerSteps,
+        listing: Wire,
+        emitter: Emitter,
+        logbook: Logbook,
+        stubs: Mapping[str, Callable[..., object]],
+    ) -> None:
+        self.attempt = attempt
+        self.emitter = emitter
+        self.stubs = stubs
         self.store = store
         self.stored_input = listing.get("input")
-        self.gate = Gate(context)
+        self.gate = Gate(attempt)
         self.journal = Journal(listing)
-        self.writer = Writer(self.gate, store, listing)
+        self.writer = Writer(self.gate, store, listing, emitter)
         self.suspension = Suspension(self.gate, self.journal, self.writer, store)
         self.failures = Failures(self.gate, self.journal, self.writer, store)
-        self.repeats = Repeats(context.id, store.scope, self.journal, self.writer)
+        self.repeats = Repeats(attempt.id, store.scope, self.journal, self.writer)
         self.has_cancelled_task = False
+        self._logbook = logbook
         self._refused_calls = 0
         self._awaited_at_refusal: dict[object, object] = {}
         self._lanes: dict[object, Lane] = {}
@@ -60,7 +74,7 @@ class Steps:
         if lane := self._lanes.get(owner):
             return lane
         if is_async:
-            lane = LoopLane(self.gate, self.journal, Branches(self.context._branch_test(), self.context._coroutine))
+            lane = LoopLane(self.gate, self.journal, Branches(_branch_test(), self.attempt.coroutine))
         return self._lanes.setdefault(owner, lane or Lane(self.gate, self.journal))
 
     def can_unwind(self, lane: Lane) -> bool:
@@ -140,7 +154,7 @@ class Steps:
         for call in self.suspension.waiting.copy():
             call.wake()
         try:
-            while self._in_flight() and not self.context._is_cancelled:
+            while self._in_flight() and not self.attempt.is_cancelled:
                 yield Sleep(POLL_INTERVAL)
         finally:
             for task in (call.task for call in self._in_flight()):
@@ -163,7 +177,7 @@ class Steps:
     def conclude(self, error: BaseException | None) -> Operation[Blame]:
         """Stores what is unsaved, once the task and its middleware have ended."""
         try:
-            if self.context._is_cancelled:
+            if self.attempt.is_cancelled:
                 return Blame({})
             if self.gate.is_suspended:
                 yield from self._save_for_next_run()
@@ -207,7 +221,7 @@ class Steps:
             self._awaited_at_refusal = awaited
             # A task that awaits anything but its branches may be cleaning up too.
             is_blocked = main in awaited and not self._in_flight()
-            if is_next_round and is_blocked and not self.context._has_ended and not main.cancelling():
+            if is_next_round and is_blocked and not self.attempt.has_ended and not main.cancelling():
                 self.has_cancelled_task = main.cancel()
         # Only its timeout ends a loop that catches `BaseException`, and other jobs must go on meanwhile.
         yield Sleep(CHECK_INTERVAL)
@@ -216,7 +230,7 @@ class Steps:
         unsaved = self.writer.unsaved
         # A timeout or a failed call without a stored receipt is one that a manual retry can repeat.
         may_repeat = any(write.call and write.call.state in ("timed_out", "failed") for write in unsaved)
-        has_effects = self._has_run_steps or (self.context._logbook.has_news and not may_repeat)
+        has_effects = self._has_run_steps or (self._logbook.has_news and not may_repeat)
         try:
             if has_effects or any(write.fields.keys() - {"number", "order"} for write in unsaved):
                 yield from self.writer.write(unsaved)
@@ -235,10 +249,17 @@ class Steps:
         if not isinstance(name, str) or not _NAME.fullmatch(name) or len(name.encode()) > _NAME_BYTES_MAX:
             expected = f"printable text of 1 to {_NAME_BYTES_MAX} bytes"
             self.gate.fail(str(invalid_field("the name of a step", name, expected)))
-        if (outer := running_step.get()) and outer.job_id == self.context.id:
+        if (outer := running_step.get()) and outer.job_id == self.attempt.id:
             self.gate.fail(
                 f"{name!r} is inside the step {outer.name!r}, which cannot contain a step, sleep, wait or call"
             )
+
+
+def _branch_test() -> Callable[[Context], bool]:
+    """Returns a test for the contexts of the caller's fellow branches, outside the functions of their steps."""
+    job = running.get(None)
+    outer_step = running_step.get()
+    return lambda context: context.get(running) is job and context.get(running_step) is outer_step
 
 
 def _repeat_problem(name: str, cause: BaseException | None) -> str:

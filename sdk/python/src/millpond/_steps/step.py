@@ -11,11 +11,10 @@ from .._integrations import tracing
 from .._operation import Operation, Shielded, Sleep
 from .._options import duration, given
 from .._records import Wire
-from .._step_call import StepCall
 from .._wire.stored_error import stored_error
 from .._wire.typed import result_types
 from .branches import has_outlived_gather
-from .call import Call, replay_of
+from .call import Call, StepCall, replay_of
 from .error_fields import redacted_tokens
 from .lanes import CHECK_INTERVAL, GRACE, Lane
 from .replayed_error import dump_error, load_error
@@ -35,11 +34,11 @@ class StepOptions(NamedTuple):
 def run_step(
     steps: Steps, lane: Lane, options: StepOptions, name: str, function: Callable[..., object], args: Any, kwargs: Any
 ) -> Operation[Any]:
-    is_typed = steps.context._rules.is_typed
+    is_typed = steps.attempt.rules.is_typed
     types = steps.gate.checked(f"step {name!r}:", lambda: result_types(function, is_typed, options.result_type))
     [call] = yield from steps.open(lane, "run", [name])
     try:
-        bound = functools.partial(steps.context._stubs.get(name, function), *args, **kwargs)
+        bound = functools.partial(steps.stubs.get(name, function), *args, **kwargs)
         return (yield from _Step(steps, lane, call, options, bound, Results(steps.gate, name, types)).run())
     finally:
         steps.close(lane, call)
@@ -57,7 +56,7 @@ class _Step:
     ) -> None:
         self._steps = steps
         self._gate = steps.gate
-        self._context = steps.context
+        self._attempt = steps.attempt
         self._lane = lane
         self._call = call
         self._name = call.key.name
@@ -112,7 +111,7 @@ class _Step:
         return bool(self._options.retries) or self._steps.can_unwind(self._lane)
 
     def _replayed_error(self) -> BaseException:
-        error = load_error(self._call.entry, self._context._rules.errors)
+        error = load_error(self._call.entry, self._attempt.rules.errors)
         for field in redacted_tokens(error):
             self._steps.writer.warn(
                 f"the field {field} of the stored error of step {self._name!r} is redacted; if the task needs it, return "
@@ -126,7 +125,7 @@ class _Step:
         yield from self._lane.start(call)
         if failed := self._steps.repeats.failure_repeated_by(call):
             self._steps.refuse_new_key(failed)
-        if self._context._is_stopping:
+        if self._attempt.is_stopping:
             yield from self._steps.suspension.hold_while_stopping(self._lane, call, self._may_release)
         with self._lane.working(call):
             yield from self._steps.writer.flush_before(call)
@@ -142,29 +141,29 @@ class _Step:
             self._steps.note_effect()
             self._error = None
             try:
-                with tracing.step_span(self._context._client, self._context._job, self._name, call.key.occurrence):
+                with tracing.step_span(self._attempt.client, self._attempt.job, self._name, call.key.occurrence):
                     yield from self._run_function()
             except Exception as error:
-                if error is not self._error or error is self._gate.verdict or self._context._is_cancelled:
+                if error is not self._error or error is self._gate.verdict or self._attempt.is_cancelled:
                     raise
                 yield from self._fail(error)
 
     def _run_function(self) -> Operation[None]:
         self._started = now()
         try:
-            with self._context._as_current(), self._context._emitter.running(self._call.key, self._try_number):
+            with self._attempt.as_current(), self._steps.emitter.running(self._call.key, self._try_number):
                 repeats = self._steps.repeats
                 step = repeats.step_context(self._call)
                 result = yield StepCall(step, repeats.identity(self._call), self._try_number, self._function)
         except BaseException as error:
             if isinstance(error, Exception):
                 self._error = error
-            if self._options.discard_failed_chunks and not self._context._is_abandoned:
-                self._context._emitter.discard(self._call.key, self._try_number)
+            if self._options.discard_failed_chunks and not self._attempt.is_abandoned:
+                self._steps.emitter.discard(self._call.key, self._try_number)
             raise
         finally:
             self._duration = now() - self._started
-        if self._context._has_noticed:
+        if self._attempt.has_noticed:
             # It may have returned early because it was asked to.
             self._gate.check_verdict()
         fields, feature = self._results.dump(result)
@@ -180,10 +179,10 @@ class _Step:
         if isinstance(outcome, SnoozeError):
             self._gate.snoozes.append(error)
             self._gate.suspend(f"step {self._name!r} has snoozed the job", {"delay": duration(outcome.delay)})
-        is_outage = self._context._rules.is_outage(error) if self._options.circuit_breaker else False
+        is_outage = self._attempt.rules.is_outage(error) if self._options.circuit_breaker else False
         fields = self._failure(error) | given(outage=is_outage)
         feature = f"step {self._name!r} raised {fields['error']['name']}, and its option `retries`"
-        if not retries or not self._context._rules.retries(error):
+        if not retries or not self._attempt.rules.retries(error):
             yield Shielded(self._store_in_order(fields | {"final": True}, feature))
             return
         delay = outcome.delay if isinstance(outcome, RetryAfterError) else self._options.retry_delay
@@ -216,7 +215,7 @@ class _Step:
             "error": stored_error(error),
             "tries": self._try_number,
             "duration": duration(self._duration),
-            "replay": {"error": dump_error(error), "attempt": self._context.retry_count} | replay,
+            "replay": {"error": dump_error(error), "attempt": self._attempt.retry_count} | replay,
         }
 
     def _note_cancellation(self, cancellation: asyncio.CancelledError) -> None:
@@ -226,7 +225,7 @@ class _Step:
         if is_unprompted:
             self._steps.journal.place(call)
             error = TimeoutError(f"the task cancelled step {self._name!r}")
-            fields = self._failure(error, cancelled_after=round(now() - self._context._started, 3))
+            fields = self._failure(error, cancelled_after=round(now() - self._attempt.started, 3))
             self._steps.defer(Write(call, fields | {"order": call.order}))
         if is_unprompted or self._was_interrupted:
             self._steps.failures.add(call, cancellation)
@@ -239,7 +238,7 @@ class _Step:
         self._lane.hold(self._call)
         seconds = replay_of(self._call.entry)["cancelled_after"] + GRACE
         while now() < self._started + seconds:
-            if now() >= self._context._started + self._context._timeout / 2:
+            if now() >= self._attempt.started + self._attempt.timeout / 2:
                 return
             self._gate.check_open()
             yield Sleep(CHECK_INTERVAL)

@@ -58,8 +58,8 @@ class Suspension:
 
     def hold_while_stopping(self, lane: Lane, call: Call, may_release: Callable[[], bool]) -> Operation[None]:
         """A stopping worker starts no step, unless the task has ended, so that no later run would."""
-        context = self._gate.context
-        yield from self._wait(lane, [call], lambda: not context._has_ended and may_release())
+        attempt = self._gate.attempt
+        yield from self._wait(lane, [call], lambda: not attempt.has_ended and may_release())
         # A step that was held earlier must not release the job in the middle of this branch's block.
         for held in self.waiting.copy():
             held.wake()
@@ -79,7 +79,7 @@ class Suspension:
         if self._journal.linger and branch not in self._working and now() < self._suspended_at + _REACTION_TIME:
             return
         self._may_leave_work = False
-        self._linger = min(max(2 * (now() - self._idle_since), GRACE), self._gate.context._timeout / 2)
+        self._linger = min(max(2 * (now() - self._idle_since), GRACE), self._gate.attempt.timeout / 2)
 
     def wake_for_late_branch(self, *, is_settled: bool) -> Operation[None]:
         linger = self._linger
@@ -152,15 +152,15 @@ class Suspension:
                     call.wake()
 
     def _suspend_if_idle(self, lane: Lane) -> None:
-        context = self._gate.context
+        attempt = self._gate.attempt
         if any(call.state != "pending" for call in self.waiting):
-            if context._is_stopping:
+            if attempt.is_stopping:
                 self._gate.suspend("the worker is stopping, so the job continues on another", {})
             return
         if isinstance(lane, LoopLane) and len(self._watchers) == 1:
             if not self._is_loop_idle(lane):
                 return
-        elif now() < context._time_after(self._idle_since, self._journal.linger):
+        elif now() < attempt.time_after(self._idle_since, self._journal.linger):
             return
         else:
             self._may_leave_work = True

@@ -55,7 +55,7 @@ def receive(
 ) -> Operation[tuple[str, Any]]:
     """Returns the name and data of the first signal with one of these names."""
     shown = " or ".join(map(repr, names))
-    declared = steps.context._rules.types.signal_type
+    declared = steps.attempt.rules.types.signal_type
     fields = {} if timeout is None else steps.gate.checked(f"wait {shown}:", lambda: _length("timeout", timeout))
     loaders = steps.gate.checked(
         f"wait {shown}:", lambda: {name: load_as("data", declared(name, hint)) for name in names}

@@ -13,6 +13,7 @@ from .._operation import Operation, Shielded, Sleep
 from .._records import Wire
 from .._wire.json import encode
 from .call import Call, replay_of
+from .emitter import Emitter
 from .gate import Gate
 from .store import InlineSteps, OlderServer, ServerSteps
 
@@ -35,11 +36,12 @@ class Write(NamedTuple):
 
 
 class Writer:
-    def __init__(self, gate: Gate, store: InlineSteps | ServerSteps, listing: Wire) -> None:
+    def __init__(self, gate: Gate, store: InlineSteps | ServerSteps, listing: Wire, emitter: Emitter) -> None:
         self.is_older_server = False
         self.has_stored = False
         self._gate = gate
         self._store = store
+        self._emitter = emitter
         self._unsaved: dict[Call | None, tuple[int, Write]] = {}
         self._is_flushing = False
         self._warned = {topic for step in listing.get("steps", []) for topic in replay_of(step).get("warned", [])}
@@ -101,8 +103,8 @@ class Writer:
         if topic:
             self._warned.add(topic)
             self._unsaved_topics.append(topic)
-        _logger.warning("job %s: %s", self._gate.context.id, message)
-        self._gate.context._log_notice(f"warning: {message}")
+        _logger.warning("job %s: %s", self._gate.attempt.id, message)
+        self._gate.attempt.log_notice(f"warning: {message}")
 
     def _due(self, call: Call) -> list[Write]:
         unsaved = self._unsaved.copy().values()
@@ -116,7 +118,7 @@ class Writer:
                 raise TerminalError(f"{feature} needs a newer Millpond server; upgrade it")
             writes = [write for write in writes if write.call and not write.fields.keys() & {"number", "error"}]
         for page in _pages(writes):
-            yield from self._gate.context._flush_chunks()
+            yield from self._emitter.flush()
             items = [self._item(write) for write in page]
             for write, item, reply in zip(page, items, (yield from self._store.write(items)), strict=True):
                 if write.call:

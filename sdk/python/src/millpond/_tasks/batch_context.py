@@ -4,16 +4,16 @@ from collections.abc import Sequence
 from typing import Any
 
 from .._context import JobContext
+from .._steps.task_run import TaskRun
 
 
 class BatchHandlerContext(JobContext):
     """It acts as the first job, but is cancelled only with the whole call."""
 
-    def __init__(self, members: Sequence[JobContext]) -> None:
+    def __init__(self, task_run: TaskRun, members: Sequence[JobContext]) -> None:
         self._members = tuple(members)
-        first = members[0]
-        super().__init__(first._client, first._job, first._report, first._rules, first._tasks)
-        self.batch = first.batch
+        super().__init__(task_run)
+        self.batch = members[0].batch
 
     @property
     def jobs(self) -> Sequence[JobContext]:

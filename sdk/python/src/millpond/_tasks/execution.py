@@ -3,16 +3,17 @@
 import inspect
 import logging
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from copy import deepcopy
 from dataclasses import dataclass
 from types import TracebackType
 from typing import Literal, NamedTuple, Self, TypeAlias
 
+from .._attempt.state import AttemptState, Report
 from .._client import EventName
 from .._clock import now
-from .._context import JobContext, cancellable, describe, running, task_logger
+from .._context import JobContext, describe, task_logger
 from .._errors import (
     CodecError,
     Hold,
@@ -32,8 +33,10 @@ from .._middleware import Chain
 from .._operation import Loop, Operation, arun, run, wait_for
 from .._options import duration
 from .._records import Wire
+from .._running import running
 from .._sending.drivers import is_in_transaction
 from .._steps.failures import Blame
+from .._steps.task_run import Postpone, TaskRun
 from .._warnings import warn_once
 from .._wire.error_attributes import public_attributes
 from .._wire.stored_error import stored_error
@@ -81,6 +84,7 @@ class _TaskCall:
 
     function: Callable[[Wire], object]
     context: JobContext
+    task_run: TaskRun
     interruptible: AbstractContextManager[object]
     loop: Loop
 
@@ -88,23 +92,28 @@ class _TaskCall:
         try:
             with self.interruptible:
                 output = self._call()
-            return wait_for(cancellable(output), self.loop) if inspect.isawaitable(output) else output
+            return wait_for(self.task_run.cancellable(output), self.loop) if inspect.isawaitable(output) else output
         finally:
-            self.context._end_steps()
+            self.task_run.end_steps()
 
     async def arun(self) -> object:
         output = self._call()
-        return await cancellable(output) if inspect.isawaitable(output) else output
+        return await self.task_run.cancellable(output) if inspect.isawaitable(output) else output
 
     def _call(self) -> object:
-        return self.function(self.context._job | {"data": self.context.data})
+        return self.function(self.task_run.attempt.job | {"data": self.context.data})
 
 
 class Execution:
     _members: Sequence[Self] = ()
 
     def __init__(
-        self, registry: Registry, job: Wire, report: Callable[[str, object], object], stub: Runner | None = None
+        self,
+        registry: Registry,
+        job: Wire,
+        report: Report,
+        stub: Runner | None = None,
+        postpone: Postpone | None = None,
     ) -> None:
         self.settlement = RELEASE
         self.error: BaseException | None = None
@@ -130,8 +139,11 @@ class Execution:
             # Fails again inside the attempt, where the error is traced, logged and stored like any other.
             runner = Runner(lambda job: registry.resolve(job).call(job))
         self._call, self.is_async, self.rules = runner
-        self.context = JobContext(registry.client, job, report, self.rules, registry.senders)
-        self.context._refusal = self._codec_error
+        self.state = AttemptState(registry.client, job, report, self.rules, registry.senders)
+        self.task_run = TaskRun(self.state, postpone)
+        self.context = JobContext(self.task_run)
+        if self._codec_error:
+            self.task_run.refuse_input(self._codec_error)
         self._blame = Blame({})
 
     @property
@@ -146,38 +158,39 @@ class Execution:
     def stand_for(self, members: Sequence[Self]) -> None:
         """Makes this one call of a batch handler, which settles these attempts instead of its own."""
         self._members = members
-        self.context = BatchHandlerContext([member.context for member in self._decoded_members or members])
+        handled = self._decoded_members or members
+        first = handled[0].state
+        self.state = AttemptState(first.client, first.job, first.report, first.rules, first.tasks)
+        self.task_run = TaskRun(self.state)
+        self.context = BatchHandlerContext(self.task_run, [member.context for member in handled])
 
     def run(self, loop: Loop = None) -> None:
         """Runs the task in this thread. If it returns a coroutine, as a decorated one can, that runs on `loop`."""
-        run(self._attempt(loop))
+        run(self._work(loop))
 
     async def arun(self) -> None:
-        await arun(self._attempt(None))
-
-    def stop_between_steps(self) -> None:
-        """Releases the job before its next step, once those in flight are stored."""
-        self.context._stop_between_steps()
+        await arun(self._work(None))
 
     def adopt_commit(self) -> None:
         """Notes that the task's own transaction has completed the job, however the task then ended."""
         self._warn_of_other_result()
         _drop_tracebacks(self.error)
         self.error = None
-        self._result = self.context._completion and self.context._completion.result
+        self._result = self.task_run.completion and self.task_run.completion.result
 
     def announcement(self, name: EventName) -> Announcement:
         if self.error is None:
-            return Announcement(name, CompletedEvent(self.context, self._result, self._duration))
-        return Announcement(name, FailureEvent(self.context, self.error, self._duration))
+            return Announcement(name, CompletedEvent(self.context, self._result, self._duration), self.task_run)
+        return Announcement(name, FailureEvent(self.context, self.error, self._duration), self.task_run)
 
     def free(self) -> None:
         """Frees the task's variables, which its exception would keep until the next full garbage collection."""
         _drop_tracebacks(self.error)
-        _drop_tracebacks(self.context._refusal)
-        self.error = self._result = None
-        self.context._on_stored = None
-        if steps := self.context._steps:
+        _drop_tracebacks(self.task_run.refusal)
+        self.error = None
+        self._result = None
+        self.task_run.listen(None)
+        if steps := self.task_run.steps:
             for error in steps.free():
                 _drop_tracebacks(error)
 
@@ -186,7 +199,7 @@ class Execution:
         payload = deepcopy(self.context.data) if layers and self.rules.is_typed else None
         chain.enter(layers, self.context)
         if payload and self._arguments_of(payload) != self._arguments_of(self.context.data):
-            self.context._note_changed_payload()
+            self.task_run.note_changed_payload()
 
     def _arguments_of(self, payload: object) -> object:
         if self.rules.is_bare or not isinstance(payload, dict):
@@ -195,15 +208,15 @@ class Execution:
 
     def _raise_if_timed_out(self) -> None:
         """However a task ends after its timeout, the middleware sees a `TaskTimeout`."""
-        if self.context._has_timed_out:
-            raise TaskTimeout(self.context._cause).with_traceback(sys.exc_info()[2]) from None
+        if self.state.has_timed_out:
+            raise TaskTimeout(self.state.cause).with_traceback(sys.exc_info()[2]) from None
 
     def _complete(self, result: object) -> None:
-        if self.context._has_noticed:
+        if self.state.has_noticed:
             # It may have returned early because it was asked to.
             self.settlement = RELEASE
             return
-        completion = self.context._completion
+        completion = self.task_run.completion
         self.has_other_result = completion is not None and completion.ignores(result, self.rules)
         if completion and is_in_transaction(completion.driver):
             self.error = NotCommittedError("commit the transaction of complete() before the task returns")
@@ -215,7 +228,8 @@ class Execution:
             output = completion.fields["output"]
         else:
             output = self.rules.output(result, self._client.coder)
-        self._result, self.settlement = result, Settlement("complete", {} if output is None else {"output": output})
+        self._result = result
+        self.settlement = Settlement("complete", {} if output is None else {"output": output})
 
     def _warn_of_other_result(self) -> None:
         if self.has_other_result:
@@ -234,30 +248,30 @@ class Execution:
         if is_retried and isinstance(outcome := chosen_outcome(error), RetryAfterError):
             fields["delay"] = duration(outcome.delay)
         self.settlement = Settlement("fail" if is_retried else "terminal", fields)
-        if self.rules.logs_failures and not self.context._is_abandoned:
+        if self.rules.logs_failures and not self.state.is_abandoned:
             number = self.context.retry_count + 1
             place = f" at step {self._blame.step!r}" if self._blame.step else ""
             task_logger().error("%s failed in attempt %d%s", describe(self._job), number, place, exc_info=True)
 
-    def _attempt(self, loop: Loop) -> Operation[None]:
+    def _work(self, loop: Loop) -> Operation[None]:
         if self.rules.is_batch:
-            return self._attempt_batch(loop)
+            return self._work_batch(loop)
         span = tracing.span(self._client, "process", self._job["queue"], [self._job])
         return self._conclude(self._run_with_middleware(loop), span, now())
 
-    def _attempt_batch(self, loop: Loop) -> Operation[None]:
+    def _work_batch(self, loop: Loop) -> Operation[None]:
         members = self.members
         started = now()
         span = tracing.span(self._client, "process", self._job["queue"], [each._job for each in members])
         # The stack concludes every job, even if the exception of one cannot be stored.
-        with self.context._as_current(), span, sentry.scope(self.context), ExitStack() as stack:
+        with self.state.as_current(), span, sentry.scope(self.context), ExitStack() as stack:
             stack.enter_context(self._client.coder.hiding_values())
             stack.callback(self._trace_first_failure)
             handled = iter((yield from self._call_batch_handler(loop)))
             entries = [member._codec_error or next(handled) for member in members]
-            if any(each.context._has_noticed for each in (self, *members)):
+            if any(each.state.has_noticed for each in (self, *members)):
                 for member in members:
-                    member.context._notice_cancellation()
+                    member.state.notice_cancellation()
             for member, entry in reversed([*zip(members, entries, strict=True)]):
                 frames = entry.__traceback__ if isinstance(entry, BaseException) else None
                 stack.callback(run, member._conclude(member._take(entry, frames), nullcontext(), started))
@@ -281,10 +295,9 @@ class Execution:
     def _take(self, entry: object, frames: TracebackType | None) -> Operation[_Outcome]:
         """Returns the outcome for the job's entry in a batch. Each job that shares an exception extends its traceback."""
         yield from ()
-        context = self.context
-        context._note_end()
-        if context._has_timed_out:
-            return None, TaskTimeout(context._cause).with_traceback(frames)
+        self.task_run.note_end()
+        if self.state.has_timed_out:
+            return None, TaskTimeout(self.state.cause).with_traceback(frames)
         return (None, entry.with_traceback(frames)) if isinstance(entry, BaseException) else (entry, None)
 
     def _conclude(
@@ -299,13 +312,13 @@ class Execution:
         try:
             # Sentry's middleware also sees a result that cannot be stored.
             with span, self._client.coder.hiding_values(), Chain("attempt") as outer:
-                outer.enter([sentry.middleware] if sentry.is_active() else [], self.context)
+                outer.enter([_report_to_sentry] if sentry.is_active() else [], self.state)
                 result, raised = yield from work
-                if raised is not None and (release := (yield from self.context._postpone_refused_input())):
-                    self.settlement = release
+                if raised is not None and (release := (yield from self.task_run.postpone_refused_input())):
+                    self.settlement = Settlement("release", release)
                     return
-                if self.context._steps:
-                    self._blame = yield from self.context._steps.conclude(raised)
+                if self.task_run.steps:
+                    self._blame = yield from self.task_run.steps.conclude(raised)
                 self._settle(result, raised)
         except SnoozeError as snooze:
             fields = {"delay": duration(snooze.delay)} | self._blame.fields
@@ -314,7 +327,7 @@ class Execution:
             task_logger().info("%s is snoozed for %g s", describe(job), snooze.delay)
             _drop_tracebacks(snooze)
         except BaseException as error:  # noqa: BLE001 - even `sys.exit()` ends only the task, since its process runs others
-            if self.context._steps and self.context._steps.gate.is_stale:
+            if self.task_run.steps and self.task_run.steps.gate.is_stale:
                 self.settlement = RELEASE
             else:
                 self._fail(error)
@@ -322,7 +335,7 @@ class Execution:
             if (
                 task_logger().isEnabledFor(logging.INFO)
                 and self.settlement.verb == "complete"
-                and not self.context._is_cancelled
+                and not self.state.is_cancelled
             ):
                 task_logger().info("%s returned after %.3f s", describe(job), now() - started)
         finally:
@@ -331,34 +344,34 @@ class Execution:
             self._add_holds(snoozes)
             is_outage = False if self._blame.skips_breaker else self.rules.is_outage(self.error)
             self.settlement = self.settlement.with_outage(is_outage)
-            if self.context._completion:
-                self.context._completion.free()
+            if self.task_run.completion:
+                self.task_run.completion.free()
 
     def _errors_beside(self, error: BaseException) -> list[BaseException]:
-        """`gather` raises only the first error of its steps."""
-        return self.context._steps.failures.errors_beside(error) if self.context._steps else []
+        """Returns the errors of parallel steps, of which `gather` raises only the first."""
+        return self.task_run.steps.failures.errors_beside(error) if self.task_run.steps else []
 
     def _add_holds(self, snoozes: list[BaseException]) -> None:
-        unseen = self.context._steps.gate.snoozes if self.context._steps else []
+        unseen = self.task_run.steps.gate.snoozes if self.task_run.steps else []
         if snoozes or unseen:
             self.settlement = self.settlement._replace(holds=holds_of([*snoozes, *unseen]))
 
     def _run_with_middleware(self, loop: Loop) -> Operation[_Outcome]:
         """Returns the result or the exception, because a generator cannot pass a StopIteration on."""
-        context = self.context
+        task_run = self.task_run
         try:
             yield from self._load()
             with Chain("attempt") as chain:
                 try:
                     try:
                         self._enter(chain)
-                        chain.result = yield _TaskCall(self._call, context, self.interruptible, loop)
+                        chain.result = yield _TaskCall(self._call, self.context, task_run, self.interruptible, loop)
                     finally:
                         self._raise_if_timed_out()
-                        context._raise_verdict()
+                        task_run.raise_verdict()
                 except JobSuspended:
                     # Middleware sees a return, so that its transaction commits what the stored steps have written.
-                    if not (context._steps and context._steps.gate.is_suspended):
+                    if not (task_run.steps and task_run.steps.gate.is_suspended):
                         raise
                     chain.result = None
         except BaseException as error:  # noqa: BLE001 - raised again once the steps are stored
@@ -367,17 +380,17 @@ class Execution:
 
     def _load(self) -> Operation[None]:
         """Refuses a job whose input or steps cannot be decoded, since a newer worker may have the key."""
-        if self.context._refusal:
-            raise self.context._refusal
+        if self.task_run.refusal:
+            raise self.task_run.refusal
         try:
-            yield from self.context._load_steps()
+            yield from self.task_run.load_steps()
         except CodecError as error:
-            self.context._refusal = error
+            self.task_run.refuse_input(error)
             raise
 
     def _settle(self, result: object, error: BaseException | None) -> None:
         """Raises the error that fails or snoozes the job. Middleware cannot overrule the verdict of the steps."""
-        gate = self.context._steps.gate if self.context._steps and not self.context._has_timed_out else None
+        gate = self.task_run.steps.gate if self.task_run.steps and not self.state.has_timed_out else None
         if gate and gate.is_suspended:
             if isinstance(error, Exception):
                 task_logger().error("middleware raised after %s was suspended", describe(self._job), exc_info=error)
@@ -397,6 +410,16 @@ class Execution:
             raise error
 
 
+def _report_to_sentry(attempt: AttemptState) -> Iterator[None]:
+    with sentry.scope(attempt, is_nested=attempt.rules.is_batch):
+        try:
+            yield
+        except BaseException as error:
+            if not isinstance(error, SnoozeError | JobSuspended) and not attempt.is_abandoned:
+                sentry.capture(error)
+            raise
+
+
 def _entries_of(result: object, count: int) -> Sequence[object]:
     """Returns a batch handler's output or exception for each job."""
     if result is None:
@@ -413,7 +436,8 @@ def _snooze_in(error: BaseException) -> SnoozeError | None:
 
 
 def _drop_tracebacks(error: BaseException | None) -> None:
-    pending, seen = [error], set()
+    pending = [error]
+    seen = set()
     while pending:
         if (error := pending.pop()) is not None and id(error) not in seen:
             seen.add(id(error))

@@ -11,11 +11,12 @@ from copy import deepcopy
 from dataclasses import dataclass
 
 from .._batch import JobBatch
-from .._context import describe, running, task_logger
+from .._context import describe, task_logger
 from .._events import Announcement
 from .._operation import Operation, Sleep
 from .._options import parse_duration
 from .._records import Wire, read_job
+from .._running import running
 from .._streams.memory import MemoryStream
 from .execution import Execution, settle_request
 from .inline_calls import advance_children, after_end
@@ -74,13 +75,14 @@ class RunHere:
 
 def settle_unfenced(execution: Execution, verb: str) -> Operation[None]:
     """There are no heartbeats here, so a lease would end while a task sits in a debugger."""
-    job, fields = execution.context, execution.settlement.fields
+    attempt = execution.state
+    fields = execution.settlement.fields
     if verb == "terminal":
         fields = {name: value for name, value in fields.items() if name not in ("delay", "outage")}
     if fields.keys() & {"wait_for", "failed_step", "failed_steps"}:
-        fields = fields | {"lease_generation": job._job["lease_generation"]}
-    path, body = settle_request(job.queue, verb, [{"id": job.id} | fields])
-    yield from job._client.connection.request(
+        fields = fields | {"lease_generation": attempt.job["lease_generation"]}
+    path, body = settle_request(attempt.queue, verb, [{"id": attempt.id} | fields])
+    yield from attempt.client.connection.request(
         "POST", path, body | {"include_queued": True} if verb == "complete" else body
     )
 
@@ -155,7 +157,7 @@ def _run_attempts(registry: Registry, job: Wire, count: int, *, is_resumed: bool
         is_resumed = "wait_for" in fields
         if verb == "release":
             yield Sleep(parse_duration(fields.get("delay", "0s")))
-        elif verb == "fail" and count < execution.context._retry_limit:
+        elif verb == "fail" and count < execution.task_run.retry_limit:
             count += 1
             yield RunHere(execution.announcement("retried"))
         else:

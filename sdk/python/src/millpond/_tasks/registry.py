@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from .._client import Client
-from .._context import JobContext, current_job
+from .._context import JobContext, current_job, current_run
 from .._declarations import TASKS_PER_QUEUE, Declared, QueueDeclaration, declarable, without_idle_declared_options
 from .._errors import TerminalError, UnknownTaskError, invalid_field
 from .._operation import arun, run
@@ -273,25 +273,25 @@ def _warn_of_unknown_failure_tasks(by_queue: dict[str, dict[str, Wire]]) -> None
 
 
 def _call(task: Task[..., Any, Any], job: Wire) -> object:
-    args, kwargs = current_job()._arguments(*read_payload(job["data"]))
+    args, kwargs = current_run().arguments(*read_payload(job["data"]))
     return _start(task, args, kwargs)
 
 
 def _call_with_input(task: QueueTask[..., Any, Any], job: Wire) -> object:
-    args, _ = current_job()._arguments(task.name, task._arguments_for(job["data"]), {})
+    args, _ = current_run().arguments(task.name, task._arguments_for(job["data"]), {})
     return _start(task, args, {})
 
 
 def _start(task: Task[..., Any, Any], args: list[Any], kwargs: dict[str, Any]) -> object:
-    job = current_job()
+    task_run = current_run()
 
     async def after_saving() -> object:
-        await arun(job._save_input())
+        await arun(task_run.save_input())
         return await task.function(*args, **kwargs)
 
-    if task._is_async and job._saves_input_first:
+    if task._is_async and task_run.saves_input_first:
         return after_saving()
-    run(job._save_input())
+    run(task_run.save_input())
     return task.function(*args, **kwargs)
 
 

@@ -105,7 +105,7 @@ class TestJob:
         while True:
             stream.begin_run(steps.entries)
             execution = Execution(self._registry, deepcopy(job), stream.report, stub)
-            execution.context._isolate(steps, {name: _as_function(each) for name, each in self._stubs.items()})
+            execution.task_run.isolate(steps, {name: _as_function(each) for name, each in self._stubs.items()})
             yield RunHere(execution)
             stream.end_run(steps.entries)
             verb, fields, holds = execution.settlement

@@ -4,7 +4,7 @@ import functools
 import inspect
 from collections.abc import Mapping
 
-from .._context import current_job
+from .._context import current_run
 from .._errors import MillpondError, invalid_field
 from .._queue_task import QueueTask
 from .._records import Wire, task_name
@@ -44,5 +44,5 @@ def _call(stub: object, payload: Wire | None, job: Wire) -> object:
         raise stub
     if not callable(stub):
         return stub
-    args, kwargs = current_job()._arguments(*read_payload(payload)) if payload else ([job["data"]], {})
+    args, kwargs = current_run().arguments(*read_payload(payload)) if payload else ([job["data"]], {})
     return stub(*args, **kwargs)

@@ -34,7 +34,7 @@ _SUMMARY_BYTES = 201
 _CAUSE_BYTES_MAX = 300
 _PACKAGE = re.escape(os.path.dirname(os.path.dirname(__file__)) + os.sep)
 # The frames between a task and the function of its step. A group indents those of its members.
-_STEP_FRAME = re.compile(rf'[ |]+File "{_PACKAGE}_(?:step|context|operation)')
+_STEP_FRAME = re.compile(rf'[ |]+File "{_PACKAGE}_(?:step|attempt|context|operation)')
 
 
 class Redactor:

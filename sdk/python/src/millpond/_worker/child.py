@@ -3,7 +3,6 @@
 import asyncio
 import contextvars
 import functools
-import math
 import os
 import signal
 from collections.abc import Callable, Coroutine
@@ -11,14 +10,17 @@ from concurrent.futures import Future
 from contextlib import AsyncExitStack
 from typing import Any
 
+from .._attempt.state import AttemptState, Report, warn_of_lost_reports
 from .._clock import now
-from .._context import JobContext, running, warn_of_lost_reports
+from .._context import JobContext
 from .._errors import TaskInterrupted, TaskTimeout
 from .._events import EVENTS_OF, Announcement
 from .._integrations import sentry
 from .._operation import run as run_operation
 from .._records import Wire
-from .._tasks.execution import Execution
+from .._running import running
+from .._steps.task_run import TaskRun
+from .._tasks.execution import Execution, Settlement
 from .._tasks.registry import Registry
 from .._wire.stored_error import stored_stack
 from . import django_connections
@@ -43,45 +45,60 @@ def interrupt_signal() -> int:
 
 class _Attempt(Execution):
     interruptible: Interruptible
-    number: int
-    deadline = math.inf
     has_returned = False
     """Whether its own function has ended. A call of `asyncio.to_thread` can still be running."""
     may_commit = False
     """Whether it has completed its job in a transaction."""
 
+    def __init__(self, number: int, registry: Registry, job: Wire, report: Report, postponer: Postponer) -> None:
+        super().__init__(registry, job, report, postpone=postponer.refused_input)
+        self.interruptible = Interruptible()
+        self.number = number
+
+    @property
+    def holds_loop(self) -> bool:
+        """Whether the calling signal handler has interrupted its coroutine."""
+        return self.is_async and self.state.coroutine is not None and running.get(None) is self.context
+
+    def note_return(self) -> None:
+        self.has_returned = True
+
+    def note_completion(self) -> None:
+        self.may_commit = True
+
+    def release(self, fields: Wire) -> None:
+        self.settlement = Settlement("release", fields)
+
     def cancel(self, cause: str) -> None:
-        if not self.context._is_cancelled:
-            self.context._has_timed_out = now() >= self.deadline
         # Members first, because a `def` can return as soon as it sees that its call is cancelled.
         for member in self._members:
-            if not member.context._is_cancelled:
+            if not member.state.is_cancelled:
                 member.cancel(cause)
-        self.context._cancel(cause)
+        self.state.cancel(cause)
 
     def cancel_jobs(self, causes: dict[int, str]) -> "list[_Attempt]":
         """Returns the attempts of those jobs. A batch handler's call goes on while it has another job."""
         cancelled = [member for member in self.members if member.number in causes]
         for member in cancelled:
             member.cancel(causes[member.number])
-        if self._members and all(each.context._is_cancelled for each in self._members):
-            self.cancel(cancelled[-1].context._cause)
+        if self._members and all(each.state.is_cancelled for each in self._members):
+            self.cancel(cancelled[-1].state.cause)
         return cancelled
 
     def abandon_jobs(self, numbers: set[int]) -> None:
         """Keeps a timeout that the supervisor has settled from being reported again when the call ends."""
         for member in self._members:
             if member.number in numbers:
-                member.context._has_timed_out = False
+                member.state.forget_timeout()
 
     def begin(self) -> list[tuple[object, ...]]:
         """Sets the deadlines, and returns the message for each job."""
         if self._members:
             messages = [message for member in self._members for message in member.begin()]
-            self.deadline = max(member.deadline for member in self._members)
+            self.state.set_deadline(max(member.state.deadline for member in self._members))
             return messages
-        timeout = self.context._timeout
-        self.deadline = now() + timeout
+        timeout = self.state.timeout
+        self.state.set_deadline(now() + timeout)
         return [("starting", self.number, timeout, self.rules.retries_timeout, self.rules.timeout_is_outage)]
 
     @property
@@ -89,12 +106,11 @@ class _Attempt(Execution):
         return any(member.has_failed for member in self._members) if self._members else self.error is not None
 
     def interruption(self) -> TaskInterrupted:
-        context = self.context
         # A task that holds the GIL or blocks the loop has kept the cancellation from being read.
-        if not context._is_cancelled:
+        if not self.state.is_cancelled:
             self.cancel("the task did not finish in time")
-        context._has_noticed = True
-        return (TaskTimeout if context._has_timed_out else TaskInterrupted)(context._cause)
+        self.state.notice_cancellation()
+        return (TaskTimeout if self.state.has_timed_out else TaskInterrupted)(self.state.cause)
 
 
 class Child:
@@ -160,7 +176,7 @@ class Child:
                 self._send("contained", numbers, True)
             case ["stop"]:
                 for each in [*self._running.values()]:
-                    each.stop_between_steps()
+                    each.state.stop_between_steps()
             case ["event", number, None]:
                 self._end_event(number)
             case ["event", number, event]:
@@ -169,7 +185,7 @@ class Child:
     def _cancel(self, causes: dict[int, str]) -> None:
         for attempt in dict.fromkeys(filter(None, map(self._running.get, causes))):
             frames = attempt.interruptible.stack()
-            timed_out = [member.number for member in attempt.cancel_jobs(causes) if member.context._has_timed_out]
+            timed_out = [member.number for member in attempt.cancel_jobs(causes) if member.state.has_timed_out]
             if frames and timed_out:
                 parts = ["Traceback (most recent call last):\n", *frames]
                 self._channel.send_all(
@@ -180,15 +196,14 @@ class Child:
         for attempt in [*self._running.values()]:
             error = attempt.interruption()
             # A coroutine that blocks the loop cannot be cancelled.
-            if attempt.is_async and attempt.context._coroutine and running.get(None) is attempt.context:
+            if attempt.holds_loop:
                 raise error
             attempt.interruptible.interrupt(error)
 
     def _unblock_loop(self, *_: object) -> None:
         """Raises in a coroutine that has timed out while it blocks the loop, which the other tasks need."""
         for attempt in [*self._running.values()]:
-            is_current = attempt.is_async and attempt.context._coroutine and running.get(None) is attempt.context
-            if is_current and now() >= attempt.deadline and not attempt.context._is_cancelled:
+            if attempt.holds_loop and now() >= attempt.state.deadline and not attempt.state.is_cancelled:
                 raise attempt.interruption()
 
     async def _contain(self, numbers: list[int], attempt: _Attempt) -> None:
@@ -245,11 +260,8 @@ class Child:
         self._threads.submit(call, min(len(self._running) + len(self._listening), self._concurrency))
 
     def _new_attempt(self, number: int, job: Wire) -> _Attempt:
-        attempt = _Attempt(self._registry, job, functools.partial(self._report, number, job["id"]))
-        attempt.context._postpone = self._postponer.refused_input
-        attempt.interruptible = Interruptible()
-        attempt.number = number
-        return attempt
+        report = functools.partial(self._report, number, job["id"])
+        return _Attempt(number, self._registry, job, report, self._postponer)
 
     def _dispatch(self, jobs: list[tuple[int, Wire]], start_by: float) -> None:
         attempt = self._new_attempt(*jobs[0])
@@ -273,13 +285,13 @@ class Child:
             self._send(kind, number, value)
             return None
         if attempt := self._running.get(number):
-            attempt.may_commit = True
+            attempt.note_completion()
         return self._side_channel.request(kind, number, value)
 
     def _start(self, number: int, start_by: float) -> _Attempt | None:
         attempt = self._running[number]
         self._channel.send_all(attempt.begin())
-        return attempt if now() < start_by and not attempt.context._is_cancelled else None
+        return attempt if now() < start_by and not attempt.state.is_cancelled else None
 
     async def _arun(self, number: int, start_by: float) -> None:
         if attempt := self._start(number, start_by):
@@ -291,8 +303,8 @@ class Child:
         if not (attempt := self._start(number, start_by)):
             return
         reason = attempt.unknown_task
-        if reason and (release := run_operation(self._postponer.unknown_task(attempt.context, reason))):
-            attempt.settlement = release
+        if reason and (release := run_operation(self._postponer.unknown_task(attempt.state, reason))):
+            attempt.release(release)
             return
         attempt.run(self._loop)
         if attempt.has_failed:
@@ -300,8 +312,8 @@ class Child:
 
     def _end(self, number: int) -> None:
         attempt = self._running[number]
-        attempt.has_returned = True
-        if attempt.context._is_cancelled:
+        attempt.note_return()
+        if attempt.state.is_cancelled:
             for future in self._executor.calls_of(attempt.context):
                 return future.add_done_callback(lambda _: self._end(number))
         members = attempt.members
@@ -315,7 +327,7 @@ class Child:
         listeners = self._registry.client.hooks.listeners
         events = EVENTS_OF[attempt.settlement.verb] + (EVENTS_OF["complete"] if attempt.may_commit else ())
         # Only the event shows whether a commit has overridden the result.
-        needs_event = attempt.has_other_result or attempt.context._on_stored is not None
+        needs_event = attempt.has_other_result or attempt.task_run.on_stored is not None
         if has_listeners := needs_event or any(map(listeners.get, events)):
             self._listening[attempt.number] = attempt
         else:
@@ -332,8 +344,9 @@ class Child:
         else:
             coder = self._registry.client.coder.lenient
             report = functools.partial(self._report, number, event["job"]["id"])
-            job = JobContext(self._registry.client, coder.decode_job(event["job"]), report)
-            announcement = Announcement(event["name"], rebuild_event(job, coder.decode_fields(event, "output")))
+            task_run = TaskRun(AttemptState(self._registry.client, coder.decode_job(event["job"]), report))
+            rebuilt = rebuild_event(JobContext(task_run), coder.decode_fields(event, "output"))
+            announcement = Announcement(event["name"], rebuilt, task_run)
         end = functools.partial(self._end_event, number)
         if announcement.is_async:
             self._on_loop(announcement.arun(), end)

@@ -14,7 +14,7 @@ from types import FrameType
 from typing import Any, Literal, ParamSpec, TypeVar
 
 from .._clock import now
-from .._context import JobContext, running
+from .._running import RunningJob, running
 from . import django_connections
 from .settings import logger
 from .subprocesses import kill_subprocesses
@@ -149,7 +149,7 @@ class Executor(ThreadPoolExecutor):
 
     def __init__(self, concurrency: int) -> None:
         super().__init__(max(concurrency, 32), "asyncio")
-        self._pending: dict[Future[Any], tuple[JobContext | None, Interruptible]] = {}
+        self._pending: dict[Future[Any], tuple[RunningJob | None, Interruptible]] = {}
 
     def submit(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         interruptible = Interruptible()
@@ -164,7 +164,7 @@ class Executor(ThreadPoolExecutor):
         future.add_done_callback(self._pending.pop)
         return future
 
-    def calls_of(self, job: JobContext) -> "dict[Future[Any], Interruptible]":
+    def calls_of(self, job: RunningJob) -> "dict[Future[Any], Interruptible]":
         """Returns those that have not ended."""
         pending = self._pending.copy().items()
         return {future: call for future, (owner, call) in pending if owner is job and not future.done()}

@@ -4,12 +4,13 @@ from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
+from .._attempt.state import AttemptState
 from .._clock import now
-from .._context import JobContext, describe
+from .._context import describe
 from .._errors import MillpondError
 from .._operation import Operation
 from .._options import duration
-from .._tasks.execution import Settlement
+from .._records import Wire
 from .._wire.stored_error import error_text
 from .settings import logger
 
@@ -40,32 +41,36 @@ class Postponer:
         self._last_due = 0.0
         self._warn_at: dict[str, float] = {}
 
-    def unknown_task(self, job: JobContext, reason: str) -> Operation[Settlement | None]:
+    def unknown_task(self, attempt: AttemptState, reason: str) -> Operation[Wire | None]:
         # Older workers look for exactly this line.
-        return self._postpone(job, _FOR_TASK, _FOR_TASK.log_line, reason)
+        return self._postpone(attempt, _FOR_TASK, _FOR_TASK.log_line, reason)
 
-    def refused_input(self, job: JobContext, reason: str) -> Operation[Settlement | None]:
+    def refused_input(self, attempt: AttemptState, reason: str) -> Operation[Wire | None]:
         reason = error_text(reason, _REASON_BYTES_MAX)
-        return self._postpone(job, _FOR_INPUT, f"{_FOR_INPUT.log_line}: {reason}", reason)
+        return self._postpone(attempt, _FOR_INPUT, f"{_FOR_INPUT.log_line}: {reason}", reason)
 
-    def _postpone(self, job: JobContext, wait: _Wait, log_line: str, reason: str) -> Operation[Settlement | None]:
-        """Returns the job's release, or None if it has waited too long."""
+    def _postpone(self, attempt: AttemptState, wait: _Wait, log_line: str, reason: str) -> Operation[Wire | None]:
+        """Returns the fields of the job's release, or None if it has waited too long."""
         with suppress(MillpondError):
-            stored = yield from job._client.connection.request("GET", f"/jobQueues/{job.queue}/jobs/{job.id}")
+            stored = yield from attempt.client.connection.request(
+                "GET", f"/jobQueues/{attempt.queue}/jobs/{attempt.id}"
+            )
             times = [line["time"] for line in stored.get("logs", []) if line["text"].startswith(wait.log_line)]
             if not times:
-                job._log_notice(log_line)
+                attempt.log_notice(log_line)
             elif start := stored.get("start_time"):
                 waited = datetime.fromisoformat(start) - datetime.fromisoformat(times[0])
                 if waited >= timedelta(minutes=wait.minutes):
                     return None
-        name = job.task or job.queue
+        name = attempt.task or attempt.queue
         if now() >= self._warn_at.get(name, 0):
             if len(self._warn_at) >= _NAMES_MAX:
                 self._warn_at.clear()
             self._warn_at[name] = now() + _WARNING_INTERVAL
-            logger.warning("%s waits up to %d minutes for another worker: %s", describe(job._job), wait.minutes, reason)
-        return Settlement("release", {"delay": duration(self._delay(job.id))})
+            logger.warning(
+                "%s waits up to %d minutes for another worker: %s", describe(attempt.job), wait.minutes, reason
+            )
+        return {"delay": duration(self._delay(attempt.id))}
 
     def _delay(self, id: str) -> float:
         if self._is_draining:

@@ -26,7 +26,7 @@ from django.utils.module_loading import autodiscover_modules
 from .._app import Millpond
 from .._attached.roles import settings_for_role
 from .._client import DEFAULT_SCHEMA, Client, Hooks
-from .._context import cancellable, current_job
+from .._context import current_run
 from .._declarations import declarable, is_declarable_name, with_declared_options
 from .._errors import JobSuspended, MillpondError, SnoozeError, TerminalError, UnknownTaskError, chosen_outcome
 from .._operation import run
@@ -325,20 +325,20 @@ class MillpondBackend(BaseTaskBackend):
         signals.task_started.send(type(self), task_result=result)
         try:
             context = [TaskContext(task_result=result)] if task.takes_context else []
-            args, kwargs = current_job()._arguments(task.module_path, result.args, result.kwargs)
-            run(current_job()._save_input())
+            args, kwargs = current_run().arguments(task.module_path, result.args, result.kwargs)
+            run(current_run().save_input())
             with _Savepoints() if self.options.get("inline") else nullcontext():
                 try:
                     value = task.func(*context, *args, **kwargs)
                     value = _wait_for(value) if inspect.isawaitable(value) else value
                 finally:
-                    current_job()._end_steps()
-            coder = current_job()._client.coder
+                    current_run().end_steps()
+            coder = current_run().attempt.client.coder
             value = rules.types.load_result(coder.decode("the result", rules.output(value, coder)))
         except BaseException as error:
             if isinstance(error, JobSuspended) or isinstance(chosen_outcome(error), SnoozeError):
                 raise
-            if run(current_job()._postpone_refused_input()):
+            if run(current_run().postpone_refused_input()):
                 raise
             stored = stored_error(error)
             result.errors.append(task_error(stored["name"], stored["stack"]))
@@ -365,7 +365,7 @@ class _Savepoints:
         if error is None or isinstance(error, JobSuspended):
             self._stack.close()
             return
-        if self._aliases and (steps := current_job()._steps) and isinstance(steps.store, InlineSteps):
+        if self._aliases and (steps := current_run().steps) and isinstance(steps.store, InlineSteps):
             steps.store.roll_back()
         self._stack.__exit__(kind, error, frames)
 
@@ -374,7 +374,7 @@ def _wait_for(awaitable: Awaitable[object]) -> object:
     # The coroutine runs on a new thread, which would otherwise open cache connections of its own.
     with suppress(ImproperlyConfigured, ImportError):
         caches.all()
-    return async_to_sync(cancellable)(awaitable)
+    return async_to_sync(current_run().cancellable)(awaitable)
 
 
 def _close_with_test_database(app: Millpond, creation: Any) -> None:

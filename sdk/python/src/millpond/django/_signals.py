@@ -7,8 +7,9 @@ from typing import Any
 
 from django.utils import timezone
 
+from .._attempt.state import AttemptState
 from .._client import EventName
-from .._context import JobContext, current_job
+from .._context import current_job, current_run
 from .._errors import MillpondError
 from .._operation import run
 from ._api import TaskResult, TaskResultStatus, signals
@@ -24,6 +25,7 @@ def announce_end(backend: type, result: TaskResult[..., Any]) -> None:
 def announce_failure(backend: type, result: TaskResult[..., Any], error: BaseException) -> None:
     """Waits for the settlement of a last attempt that a circuit breaker may refund."""
     job = current_job()
+    task_run = current_run()
 
     def announce(*, is_retried: bool) -> None:
         if is_retried:
@@ -37,20 +39,20 @@ def announce_failure(backend: type, result: TaskResult[..., Any], error: BaseExc
         try:
             raise error
         except type(error):
-            with job._as_current():
+            with task_run.attempt.as_current():
                 announce(is_retried=event == "retried")
 
-    may_retry = job._may_retry_after(error)
-    has_retries_left = job.retry_count < job._retry_limit
-    if may_retry and not has_retries_left and not job.cancelled and _has_breaker(job):
-        job._on_stored = on_stored
+    may_retry = task_run.may_retry_after(error)
+    has_retries_left = job.retry_count < task_run.retry_limit
+    if may_retry and not has_retries_left and not job.cancelled and _has_breaker(task_run.attempt):
+        task_run.listen(on_stored)
     else:
         announce(is_retried=may_retry and has_retries_left)
 
 
-def _has_breaker(job: JobContext) -> bool:
+def _has_breaker(attempt: AttemptState) -> bool:
     """Asks the server, because an operator can have added one."""
     with suppress(MillpondError):
-        queue = run(job._client.connection.request("GET", f"/jobQueues/{job.queue}", retry=False))
+        queue = run(attempt.client.connection.request("GET", f"/jobQueues/{attempt.queue}", retry=False))
         return "circuit_breaker" in queue["spec"]
-    return bool(job._client.queue_options[job.queue].get("circuit_breaker"))
+    return bool(attempt.client.queue_options[attempt.queue].get("circuit_breaker"))

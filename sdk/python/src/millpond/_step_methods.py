@@ -1,18 +1,16 @@
 """The methods with which a task runs steps, sleeps and waits for signals."""
 
-from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast, overload
 
-from .._errors import invalid_field, seconds
-from .._operation import arun, run
-from .._options import Duration
-from .._step_options import RaceWinner, StepsWithOptions
-from . import waits
-from .lanes import Lane
-from .runner import Steps
-from .step import StepOptions, run_step
+from ._errors import invalid_field, seconds
+from ._operation import arun, run
+from ._options import Duration
+from ._step_options import RaceWinner, StepsWithOptions
+from ._steps import waits
+from ._steps.step import StepOptions, run_step
+from ._steps.task_run import TaskRun
 
 if TYPE_CHECKING:
     from typing_extensions import deprecated
@@ -28,15 +26,8 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class StepMethods(ABC):
-    @abstractmethod
-    def _use_steps(self) -> Steps: ...
-
-    @abstractmethod
-    def _blocking(self, method: str) -> tuple[Steps, Lane]: ...
-
-    @abstractmethod
-    def _awaited(self) -> tuple[Steps, Lane]: ...
+class StepMethods:
+    _run: TaskRun
 
     def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Calls the function and stores its result, or returns the result that an earlier run of the job has stored.
@@ -50,10 +41,10 @@ class StepMethods(ABC):
         An error whose message quotes a step's error passes on the latest failure with that message. A stored error's
         message is redacted even where it has a cursor such as `page_token`. The worker warns of a redacted attribute.
         """
-        return cast(R, run(run_step(*self._blocking("step"), StepOptions(), name, function, args, kwargs)))
+        return cast(R, run(run_step(*self._run.blocking("step"), StepOptions(), name, function, args, kwargs)))
 
     async def astep(self, name: str, function: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        return cast(R, await arun(run_step(*self._awaited(), StepOptions(), name, function, args, kwargs)))
+        return cast(R, await arun(run_step(*self._run.awaited(), StepOptions(), name, function, args, kwargs)))
 
     def using(
         self,
@@ -83,21 +74,21 @@ class StepMethods(ABC):
             delay = None if retry_delay is None else seconds("retry_delay", retry_delay)
             return StepOptions(retries, delay, result_type, circuit_breaker, discard_failed_chunks)
 
-        return StepsWithOptions(self, self._use_steps().gate.checked("using():", check))
+        return StepsWithOptions(self._run, self._run.use_steps().gate.checked("using():", check))
 
     def sleep_for(self, name: str, duration: Duration) -> None:
         """Suspends the job, without using a slot or an attempt. The task then runs again from the top."""
-        run(waits.sleep(*self._blocking("sleep_for"), name, duration))
+        run(waits.sleep(*self._run.blocking("sleep_for"), name, duration))
 
     async def asleep_for(self, name: str, duration: Duration) -> None:
-        await arun(waits.sleep(*self._awaited(), name, duration))
+        await arun(waits.sleep(*self._run.awaited(), name, duration))
 
     def sleep_until(self, name: str, time: datetime) -> None:
         """Suspends the job until a time, which needs a time zone."""
-        run(waits.sleep_until(*self._blocking("sleep_until"), name, time))
+        run(waits.sleep_until(*self._run.blocking("sleep_until"), name, time))
 
     async def asleep_until(self, name: str, time: datetime) -> None:
-        await arun(waits.sleep_until(*self._awaited(), name, time))
+        await arun(waits.sleep_until(*self._run.awaited(), name, time))
 
     @overload
     def receive_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
@@ -109,24 +100,24 @@ class StepMethods(ABC):
         Pydantic converts that to `type`, or to its type in the task's `signals`. Raises `SignalTimeoutError` after
         `timeout`, or `TerminalError` if the data does not fit. Uncaught, either fails the job without a retry.
         """
-        return run(waits.receive(*self._blocking("receive_signal"), [name], timeout, type))[1]
+        return run(waits.receive(*self._run.blocking("receive_signal"), [name], timeout, type))[1]
 
     @overload
     async def areceive_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
     @overload
     async def areceive_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any: ...
     async def areceive_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any:
-        return (await arun(waits.receive(*self._awaited(), [name], timeout, type)))[1]
+        return (await arun(waits.receive(*self._run.awaited(), [name], timeout, type)))[1]
 
     def receive_first_signal(self, names: Iterable[str], *, timeout: Duration | None = None) -> RaceWinner[str, Any]:
         """Returns the name and data of the first signal with one of these names. Other signals stay for later waits."""
-        steps, lane = self._blocking("receive_first_signal")
+        steps, lane = self._run.blocking("receive_first_signal")
         return RaceWinner(*run(waits.receive(steps, lane, waits.signal_names(steps, names), timeout, None)))
 
     async def areceive_first_signal(
         self, names: Iterable[str], *, timeout: Duration | None = None
     ) -> RaceWinner[str, Any]:
-        listed = waits.signal_names(self._use_steps(), names)
+        listed = waits.signal_names(self._run.use_steps(), names)
         return await self.race({name: self.areceive_signal(name, timeout=timeout) for name in listed})
 
     @overload
@@ -139,18 +130,18 @@ class StepMethods(ABC):
         The other coroutines are cancelled, which ends their sleeps and waits. A task that is passed in goes on.
         """
         if isinstance(contestants, Mapping):
-            return RaceWinner(*await waits.race(self._use_steps(), contestants))
-        return (await waits.race(self._use_steps(), dict(enumerate(contestants))))[1]
+            return RaceWinner(*await waits.race(self._run.use_steps(), contestants))
+        return (await waits.race(self._run.use_steps(), dict(enumerate(contestants))))[1]
 
     @deprecated("Use sleep_for() or sleep_until().")
     def sleep(self, name: str, duration: Duration | datetime) -> None:
         """Deprecated: use `sleep_for` or `sleep_until`, which store the same step."""
-        run(waits.sleep(*self._blocking("sleep"), name, duration))
+        run(waits.sleep(*self._run.blocking("sleep"), name, duration))
 
     @deprecated("Use asleep_for() or asleep_until().")
     async def asleep(self, name: str, duration: Duration | datetime) -> None:
         """Deprecated: use `asleep_for` or `asleep_until`, which store the same step."""
-        await arun(waits.sleep(*self._awaited(), name, duration, is_deprecated=True))
+        await arun(waits.sleep(*self._run.awaited(), name, duration, is_deprecated=True))
 
     @overload
     def wait_for_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
@@ -159,7 +150,7 @@ class StepMethods(ABC):
     @deprecated("Use receive_signal().")
     def wait_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any:
         """Deprecated: use `receive_signal`, which stores the same step."""
-        return run(waits.receive(*self._blocking("wait_for_signal"), [name], timeout, type))[1]
+        return run(waits.receive(*self._run.blocking("wait_for_signal"), [name], timeout, type))[1]
 
     @overload
     async def await_for_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
@@ -168,4 +159,4 @@ class StepMethods(ABC):
     @deprecated("Use areceive_signal().")
     async def await_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any:
         """Deprecated: use `areceive_signal`, which stores the same step."""
-        return (await arun(waits.receive(*self._awaited(), [name], timeout, type, is_deprecated=True)))[1]
+        return (await arun(waits.receive(*self._run.awaited(), [name], timeout, type, is_deprecated=True)))[1]

@@ -3,20 +3,19 @@
 import asyncio
 import concurrent.futures
 import threading
-from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass
 
-from .._codec import Coder
+from .._attempt.state import AttemptState
 from .._errors import MillpondError
 from .._operation import Operation
 from .._records import Wire
 from .._running import running
 from .._step_call import running_step, running_try
-from .._steps.call import StepKey
-from .._steps.journal import Journal
 from .._warnings import warn_once
 from .._wire.json import copy_report
+from .call import StepKey
+from .journal import Journal
 
 _CHUNK_BYTES_MAX = 64 << 10
 _CANCELLATION_CHECK_INTERVAL = 0.5
@@ -25,10 +24,10 @@ _counting = threading.Lock()
 
 
 class Emitter:
-    def __init__(self, job_id: str, report: Callable[[str, object], object], coder: Coder) -> None:
-        self._coder = coder
-        self._job_id = job_id
-        self._report = report
+    def __init__(self, attempt: AttemptState) -> None:
+        self._attempt = attempt
+        self._coder = attempt.client.coder
+        self._job_id = attempt.id
         self._emitted_count = 0
         self._stored_count = 0
         self._is_completing = False
@@ -74,7 +73,7 @@ class Emitter:
         self._send(self._coder.encode_or_drop("a chunk", data, _CHUNK_BYTES_MAX) | chunk)
 
     def _send(self, item: Wire) -> None:
-        self._report("chunk", item)
+        self._attempt.report("chunk", item)
         with _counting:
             self._emitted_count += 1
 
@@ -97,14 +96,14 @@ class Emitter:
             "or lose the chunk; emit inside a step, and start its threads with asyncio.to_thread()"
         )
 
-    def flush(self, is_cancelled: Callable[[], bool]) -> Operation[None]:
+    def flush(self) -> Operation[None]:
         """Waits until the worker has stored the chunks so far, through an outage."""
         count = self._emitted_count
         if count == self._stored_count:
             return
-        stored = self._report("flush", None)
+        stored = self._attempt.report("flush", None)
         while isinstance(stored, concurrent.futures.Future) and not (yield _IsDoneSoon(stored)):
-            if is_cancelled():
+            if self._attempt.is_cancelled:
                 raise MillpondError("lease_lost", "the attempt ended before its chunks were stored", value=self._job_id)
         self._stored_count = count
 

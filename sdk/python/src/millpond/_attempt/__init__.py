@@ -1,0 +1,1 @@
+"""One attempt of a job, apart from its steps."""
