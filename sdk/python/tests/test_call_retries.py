@@ -75,7 +75,7 @@ def test_the_steps_of_siblings_do_not_make_a_failure_stand(local, drain, logged,
 def test_a_step_that_slips_in_before_a_plain_gather_raises_does_not_make_a_failure_stand():
     async def sibling():
         # It stands for a query that returns just as the other branch gets its error.
-        while world.journal.steps and not current_run().steps.failures._calls:
+        while world.journal.steps and not current_run().steps.failures.raised.calls:
             await asyncio.sleep(0)
         if world.journal.steps:
             await current_job().astep("next", asyncio.sleep, 0)

@@ -28,7 +28,7 @@ def run_call(steps: Steps, lane: Lane, request: CallRequest) -> Operation[Any]:
             fields["replay"] = replay
         if digests:
             # A receipt replaces the replay data.
-            call.replay["digests"] = replay_of(call.entry).get("digests", digests)
+            call.remember("digests", replay_of(call.entry).get("digests", digests))
         if not request.detached:
             steps.failures.expect_receipt(call)
         yield from _until_ended(steps, lane, call, request, fields)
@@ -44,7 +44,7 @@ def run_call(steps: Steps, lane: Lane, request: CallRequest) -> Operation[Any]:
             steps.failures.add(call, outcome)
             raise outcome
         if call.state == "failed":
-            steps.failures.note_returned(call, outcome)
+            steps.failures.raised.add_returned(call, outcome)
     except asyncio.CancelledError:
         yield from lane.deliver_cancellation(call)
         if steps.gate.is_open:

@@ -77,6 +77,9 @@ class Call:
     def adopt(self, entry: Wire) -> None:
         self.entry = entry
 
+    def remember(self, name: str, value: object) -> None:
+        self.replay[name] = value
+
     def place(self, order: int) -> None:
         self.order = order
 

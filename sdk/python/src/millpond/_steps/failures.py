@@ -1,31 +1,24 @@
-"""The errors that steps and waits have raised in a run, and what it means when the task ends with one."""
+"""Decides which failed steps, waits and calls the next run repeats, when the task ends with an error."""
 
-import asyncio
-import dis
-import traceback
-from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime
-from types import FrameType
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from .._errors import CallError, MillpondError, SnoozeError, TerminalError, chosen_outcome, leaves
+from .._errors import MillpondError, SnoozeError, TerminalError, chosen_outcome, leaves
 from .._operation import Operation
 from .._records import Wire
-from .._wire.stored_error import message_of
-from .blocks import can_see_error
-from .branches import has_unread_exception, owning_gather
+from .branches import has_unread_exception
 from .call import Call, replay_of
 from .gate import Gate
 from .journal import Journal
-from .replayed_error import is_unknown
+from .raised import Raised
+from .rules import StepRules
 from .store import InlineSteps, ServerSteps, StaleLease
 from .writer import Write, Writer
 
 _CAUGHT_STEPS_MAX = 100
 _CAUGHT_REMEDY = "a retry replays the failures of these steps; to run them again, raise their errors in an ExceptionGroup or as a cause"
 _RUNS_AGAIN = {"retry": True, "retry_delay": "0s"}
-_CALLERS_OF_TASKS = ("millpond", "asyncio", "concurrent", "contextlib", "asgiref", "django", "django_tasks")
 
 
 class Blame(NamedTuple):
@@ -45,49 +38,23 @@ class Blame(NamedTuple):
 
 
 class Failures:
-    def __init__(self, gate: Gate, journal: Journal, writer: Writer, store: InlineSteps | ServerSteps) -> None:
+    def __init__(
+        self, gate: Gate, journal: Journal, writer: Writer, store: InlineSteps | ServerSteps, rules: StepRules
+    ) -> None:
+        self.raised = Raised()
         self._gate = gate
         self._journal = journal
         self._writer = writer
         self._store = store
-        self._calls: list[Call] = []
-        self._by_error: dict[int, Call] = {}
-        self._returned: list[CallError] = []
-        """Keeps their IDs from being reused."""
-        self._held: dict[Call, asyncio.Future[Any]] = {}
-        """The failed calls whose error this `gather` has kept from the task's code, at the start of every later step."""
+        self._rules = rules
         self._followed: set[Call | None] = set()
-        self._unseen: set[Call] = set()
         self._retried: set[Call] = set()
         self._without_breaker: set[Call] = set()
         self._expected: list[Call] = []
-        self._interrupted: Call | None = None
 
     def add(self, call: Call, error: BaseException) -> None:
-        call.fail(error)
-        self._calls.append(call)
-        # `except*` splits a group into new ones.
-        self._by_error |= {id(each): call for each in (error, *leaves(error))}
-        if isinstance(error, asyncio.CancelledError):
-            self._interrupted = call
-        elif self._gate.attempt.has_ended:
-            self._unseen.add(call)
-        elif call.key.kind == "call" and call.task:
-            gather = owning_gather(call.task)
-            if gather and not can_see_error(call.task):
-                with self._gate.lock:
-                    self._held[call] = gather
-
-    def note_returned(self, call: Call, values: list[object]) -> None:
-        """Takes the result of a call with `return_exceptions`."""
-        errors = [value for value in values if isinstance(value, CallError)]
-        self._returned += errors
-        self._by_error |= {id(error): call for error in errors}
-
-    def note_start(self) -> None:
-        """Notes a step of any kind, new or replayed. It may compensate for the errors of any `gather` that has ended."""
-        if self._held:
-            self._held = {call: gather for call, gather in self._held.items() if not gather.done()}
+        self.raised.add(call, error, is_late=self._gate.attempt.has_ended)
+        self._rules.note_failure(call, error)
 
     def note_step(self, call: Call, *, has_breaker: bool) -> None:
         self._followed.add(call.after)
@@ -101,28 +68,29 @@ class Failures:
         self._expected.append(call)
 
     def is_unsaved_step_error(self, error: BaseException) -> bool:
-        calls = [self._by_error.get(id(each)) for each in leaves(error)]
+        calls = [self.raised.call_of(each) for each in leaves(error)]
         return any(call and call.key.kind == "run" and call.state == "absent" for call in calls)
 
     def is_final(self, error: BaseException) -> bool:
         """Returns whether an automatic retry would only get the same failures again."""
-        calls = self._passed_on(error)
+        calls = self._rules.passed_on(error, self.raised)
         # An error that is only raised in a call's `except` block may be that of a fallback, which a retry can fix.
-        causes = {call for call in self._search(error, set(), is_explicit=True) if call.key.kind == "call"}
+        explicit = self.raised.search(error, set(), lambda each: each.__cause__)
+        causes = {call for call in explicit if call.key.kind == "call"}
         return bool(calls) and all(call in causes or call.entry.get("final") for call in calls)
 
     def is_replayed(self, error: BaseException) -> bool:
-        return any(call.is_replayed for call in self._passed_on(error))
+        return any(call.is_replayed for call in self._rules.passed_on(error, self.raised))
 
     def errors_beside(self, error: BaseException) -> list[BaseException]:
         """Returns the errors that no later step has reacted to, if the task has raised one of them."""
-        calls = [call for call in self._calls if call not in self._followed and not call.is_replayed]
-        is_passed_on = any(self._by_error.get(id(each)) in calls for each in leaves(error))
+        calls = [call for call in self.raised.calls if call not in self._followed and not call.is_replayed]
+        is_passed_on = any(self.raised.call_of(each) in calls for each in leaves(error))
         return [call.error for call in calls if call.error is not None] if is_passed_on else []
 
     def after_return(self) -> Operation[None]:
-        for call in self._calls:
-            if call.key.kind == "run" and (call in self._unseen or _has_ended_unread_task(call)):
+        for call in self.raised.calls:
+            if call.key.kind == "run" and (call in self.raised.late or _has_ended_unread_task(call)):
                 self._writer.warn(f"step {call.key.name!r} raised {type(call.error).__name__}, but nothing awaited it")
         for call in self._retried:
             if call.order is None and not (call.task and call.task.cancelling()):
@@ -141,12 +109,12 @@ class Failures:
 
     def after_error(self, error: BaseException, *, has_run_steps: bool) -> Operation[Blame]:
         attempt = self._gate.attempt
-        calls = self._passed_on(error)
+        calls = self._rules.passed_on(error, self.raised)
         is_final = self.is_final(error)
         is_terminal = not attempt.rules.retries(error)
         ends_job = (is_terminal or is_final) and not isinstance(chosen_outcome(error), SnoozeError)
         repeated = [call for call in calls if self._is_repeated(call, is_terminal, ends_job)]
-        unknown = [call for call in repeated if is_unknown(call.error)]
+        unknown = [call for call in repeated if self._rules.lacks_class(call.error)]
         # `retry_on` may list the class that is missing.
         may_run_again = not is_terminal or (bool(unknown) and not attempt.rules.forbids_retry(error))
         known = [call for call in repeated if call not in unknown]
@@ -163,17 +131,12 @@ class Failures:
         return Blame(self._store.supersede(named), calls[0].key.name, is_final, runs_again, skips_breaker=skips_breaker)
 
     def free(self) -> list[BaseException | None]:
-        errors = [call.error for call in self._calls]
-        self._calls.clear()
         self._expected.clear()
-        self._by_error.clear()
-        self._returned.clear()
-        self._held.clear()
-        return errors
+        return self.raised.free()
 
     def _caught(self) -> Wire | None:
-        """Explains why a summary of failed steps ends every retry too. A refund and a new error make the same calls."""
-        stored = [call for call in self._calls if call.key.kind == "run" and call.state == "failed"]
+        """Returns the caught failures that every retry replays. They are not repeated, since a refund may have followed."""
+        stored = [call for call in self.raised.calls if call.key.kind == "run" and call.state == "failed"]
         steps = list(dict.fromkeys(call.key.name for call in stored if not call.entry.get("final")))
         return {"steps": steps[:_CAUGHT_STEPS_MAX], "remedy": _CAUGHT_REMEDY} if steps else None
 
@@ -197,11 +160,13 @@ class Failures:
         return not call.entry.get("final")
 
     def _stands(self, call: Call) -> bool:
-        """Returns whether a step may depend on a timeout or a failed call, as may one that this run has not reached."""
-        return bool(call.entry.get("order")) and (call not in self._held or self._journal.has_unclaimed_entries)
+        """Returns whether a timeout or a failed call is kept, because a step, even one not reached yet, may depend on it."""
+        return bool(call.entry.get("order")) and (
+            not self._rules.is_unseen(call) or self._journal.has_unclaimed_entries
+        )
 
     def _show(self, writes: list[Write]) -> Operation[None]:
-        """No later run depends on these writes, so their failure does not change the attempt's outcome."""
+        """Stores failures for display. No later run depends on them, so an error here does not change the outcome."""
         with suppress(MillpondError, TerminalError, StaleLease):
             yield from self._writer.write(writes)
 
@@ -217,7 +182,7 @@ class Failures:
                     f"a retry runs step {call.key.name!r} again, although steps have run after its failure; if they undo "
                     "earlier work, make the failure final with job.using(retries=…)"
                 )
-        stored = [call for call in calls or self._calls if call.is_replayed or call.key.kind != "run"]
+        stored = [call for call in calls or self.raised.calls if call.is_replayed or call.key.kind != "run"]
         if standing := [call for call in calls if call.key.kind == "call" and self._stands(call)]:
             self._writer.warn(
                 f"a retry will not reopen call {standing[0].key.name!r}, because a later step may depend on its "
@@ -234,71 +199,11 @@ class Failures:
             )
 
     def _warn_of_snooze(self) -> None:
-        if replayed := [call for call in self._calls if call.is_replayed and call.key.kind == "run"]:
+        if replayed := [call for call in self.raised.calls if call.is_replayed and call.key.kind == "run"]:
             self._writer.warn(
                 f"the job snoozes after the stored failure of {replayed[-1].key.name!r}, which does not run again; to "
                 "repeat it, raise the SnoozeError from its error"
             )
-
-    def _passed_on(self, error: BaseException) -> list[Call]:
-        calls = list(self._search(error, set())) or filter(None, map(self._quoted, leaves(error)))
-        return list(dict.fromkeys(calls))
-
-    def _quoted(self, error: BaseException) -> Call | None:
-        """Returns the latest failure whose message the task has put in its own error."""
-        if not self._calls or not _is_raised_by_task(error, self._gate.attempt.rules.module):
-            return None
-        # It wraps other I/O, which can fail with the same text.
-        if (inner := error.__cause__ or error.__context__) and id(inner) not in self._by_error:
-            return None
-        text = message_of(error)
-        for call in reversed(self._calls):
-            if call.key.kind == "run" and isinstance(call.error, Exception) and call not in self._unseen:
-                message = message_of(call.error)
-                if message and text.endswith(f": {message}"):
-                    return call
-        return None
-
-    def _search(self, error: BaseException | None, seen: set[int], *, is_explicit: bool = False) -> Iterator[Call]:
-        while error is not None and id(error) not in seen:
-            seen.add(id(error))
-            # Each task and `gather` on the way can replace a CancelledError.
-            is_cancellation = isinstance(error, asyncio.CancelledError)
-            if call := self._by_error.get(id(error), self._interrupted if is_cancellation else None):
-                yield call
-                return
-            for member in error.exceptions if isinstance(error, BaseExceptionGroup) else ():
-                yield from self._search(member, seen, is_explicit=is_explicit)
-            error = _replaced_error(error) if error.__cause__ is None and not is_explicit else error.__cause__
-
-
-def _replaced_error(error: BaseException) -> BaseException | None:
-    """Returns the error whose `except` block has raised this one. A fallback that fails there passes nothing on."""
-    handled = error.__context__
-    if isinstance(error, TimeoutError) and isinstance(handled, asyncio.CancelledError):
-        return handled
-    if handled is None or not handled.__traceback__:
-        return None
-    return handled if _raising_frame(error) is handled.__traceback__.tb_frame else None
-
-
-def _raising_frame(error: BaseException) -> FrameType | None:
-    """Returns the frame in which the error began, if a `raise` statement was its origin."""
-    origin = error.__traceback__
-    while origin and origin.tb_next:
-        origin = origin.tb_next
-    if origin and dis.opname[origin.tb_frame.f_code.co_code[origin.tb_lasti]] == "RAISE_VARARGS":
-        return origin.tb_frame
-    return None
-
-
-def _is_raised_by_task(error: BaseException, module: str | None) -> bool:
-    if module is None or module.startswith("millpond."):
-        # The rules of a handler or an adapter do not name the application's function.
-        modules = (str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_tb(error.__traceback__))
-        module = next((name for name in modules if name.partition(".")[0] not in _CALLERS_OF_TASKS), None)
-    frame = _raising_frame(error)
-    return frame is not None and frame.f_globals.get("__name__") == module
 
 
 def _is_from_earlier_attempt(call: Call, attempt: int) -> bool:

@@ -1,11 +1,11 @@
-"""Whether the steps of a run may go on. A verdict stands whatever the task does with its exception."""
+"""Whether the steps of a run may go on. A verdict is the exception that ends the run, even if the task catches it."""
 
 import threading
 from collections.abc import Callable
 from typing import NoReturn, TypeVar
 
 from .._attempt.state import AttemptState
-from .._errors import JobSuspended, TaskInterrupted, TerminalError
+from .._errors import JobSuspended, MillpondError, TaskInterrupted, TerminalError
 from .._operation import Operation
 from .._records import Wire
 from .call import current_task
@@ -19,6 +19,8 @@ class Gate:
         self.lock = threading.RLock()
         """Guards all the state of the run. It is never held during I/O."""
         self.verdict: BaseException | None = None
+        self.refusal: MillpondError | None = None
+        """The verdict, if it ends the attempt in place of a step's repeat, which the job's retry makes up for."""
         self.release: Wire = {}
         """The fields of `:release` for a suspension."""
         self.snoozes: list[BaseException] = []
@@ -35,7 +37,7 @@ class Gate:
         return isinstance(self.verdict, JobSuspended)
 
     def check_verdict(self) -> None:
-        """Raises no `Exception`, because a loop that retries a step would never end."""
+        """Raises only a `BaseException`, because a loop that retries a step after any `Exception` would never end."""
         if self.verdict:
             _stop_branch(self.verdict if self.is_suspended else TaskInterrupted(str(self.verdict)))
         if self.attempt.notice_cancellation():
@@ -55,6 +57,15 @@ class Gate:
 
     def fail(self, message: str) -> NoReturn:
         self.halt(TerminalError(message))
+
+    def refuse(self, message: str, cause: BaseException | None) -> NoReturn:
+        error = MillpondError("invalid_state", message)
+        error.__cause__ = cause
+        self.refusal = self.refusal or error
+        self.halt(error)
+
+    def add_snooze(self, error: BaseException) -> None:
+        self.snoozes.append(error)
 
     def suspend(self, reason: str, release: Wire) -> NoReturn:
         with self.lock:

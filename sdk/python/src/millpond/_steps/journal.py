@@ -51,7 +51,7 @@ class Journal:
         order = self._stored_order(entry)
         call = Call(key, self.position, entry, order, after, task, is_replayed=order is not None)
         if (kind, name) in self._taken_over:
-            call.replay["follows"] = self._taken_over[kind, name]
+            call.remember("follows", self._taken_over[kind, name])
         if self._awaits_cause(key):
             self._taken_over[kind, name] = key.occurrence
         self.calls[key] = call

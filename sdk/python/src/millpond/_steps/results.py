@@ -3,20 +3,18 @@
 import inspect
 import json
 from contextlib import suppress
-from enum import Enum, ReprEnum
 from typing import Any
 
 from .._batch import JobBatch
 from .._errors import MillpondError
 from .._handle import JobHandle
 from .._records import Wire
-from .._warnings import warn_once
 from .._wire.json import encode
-from .._wire.snapshot import Unsupported, class_name
+from .._wire.snapshot import Unsupported
 from .._wire.typed import Types
 from .call import replay_of
 from .gate import Gate
-from .objects import dump_object, load_object, restore_object
+from .rules import StepRules
 
 _RESULT_BYTES_MAX = 1 << 20
 _HANDLE_DEPTH_MAX = 4
@@ -29,23 +27,10 @@ def _is_small_scalar(value: object) -> bool:
     return value is None or type(value) is bool or (type(value) is int and value.bit_length() < 64)
 
 
-def _first_enum(value: object) -> type | None:
-    """Returns the class of the first member of an enum in a value that JSON accepts."""
-    if isinstance(value, dict | list | tuple):
-        return next(filter(None, map(_first_enum, value.values() if isinstance(value, dict) else value)), None)
-    return type(value) if isinstance(value, Enum) else None
-
-
-def _warn_of_value(name: str) -> None:
-    warn_once(
-        f"a step's {name} arrives as its value, so `is` and `isinstance` do not match it; compare it with ==, or use "
-        "job.using(result_type=…)"
-    )
-
-
 class Results:
-    def __init__(self, gate: Gate, name: str, types: Types) -> None:
+    def __init__(self, gate: Gate, rules: StepRules, name: str, types: Types) -> None:
         self._gate = gate
+        self._rules = rules
         self._name = name
         self._types = types
 
@@ -65,24 +50,24 @@ class Results:
             if self._types.has_result_type or is_unfinished or not isinstance(error, MillpondError):
                 self._gate.fail(reason)
         else:
-            return self._fields(value) | self._member_fields(result), None
+            fields = self._fields(value)
+            replay = None if self._types.has_result_type else self._rules.describe_result(result, is_json=True)
+            return fields | {"replay": replay} if replay else fields, None
         handles: list[Wire] = []
         try:
             fields = self._fields(self._types.dump_result(self._without_handles(result, [], handles)))
         except MillpondError as error:
             # The message leaves the value out, because it can contain credentials.
             lost = f"{subject} {error.field} must be {error.message.rpartition(', expected ')[2]}"
-            return {"replay": {"lost": lost} | dump_object(result)}, f"{reason}; ignoring that"
+            replay = {"lost": lost} | self._rules.describe_result(result, is_json=False)
+            return {"replay": replay}, f"{reason}; ignoring that"
         return fields | {"replay": {"handles": handles}}, f"{subject} storing its job handle"
 
     def load(self, entry: Wire) -> Any:
         replay = replay_of(entry)
-        if "lost" in replay:
-            return load_object(self._gate, self._name, replay)
-        if "snapshot" in replay and not self._types.has_result_type:
+        if "lost" in replay or ("snapshot" in replay and not self._types.has_result_type):
             with suppress(Unsupported):
-                return restore_object(replay)
-            _warn_of_value(replay["classes"][0])
+                return self._rules.restore_result(self._name, replay)
         if "handles" not in replay and not self._types.has_result_type:
             return entry.get("result")
         root = [entry.get("result")]
@@ -93,16 +78,6 @@ class Results:
                 parent = parent[key]
             parent[path[-1]] = self._handle(parent[path[-1]], handle.get("task"))
         return self._gate.checked(f"step {self._name!r}: its stored", lambda: self._types.load_result(root[0]))
-
-    def _member_fields(self, result: object) -> Wire:
-        """Keeps the member of an enum that is also JSON, unless tasks that format its value would get other text."""
-        if self._types.has_result_type:
-            return {}
-        if isinstance(result, ReprEnum):
-            return {"replay": dump_object(result)}
-        if kind := _first_enum(result):
-            _warn_of_value(class_name(kind))
-        return {}
 
     def _fields(self, value: object) -> Wire:
         text = encode(value)

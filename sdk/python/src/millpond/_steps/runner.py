@@ -10,7 +10,6 @@ import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from contextvars import Context
-from typing import NoReturn
 
 from .._attempt.state import AttemptState
 from .._errors import JobSuspended, MillpondError, TerminalError, invalid_field, leaves
@@ -18,7 +17,6 @@ from .._operation import Operation, Sleep
 from .._records import Wire
 from .._running import running
 from .._step_call import running_step
-from .blocks import can_unwind
 from .branches import Activity, Branches
 from .call import Call, current_task
 from .emitter import Emitter
@@ -27,7 +25,7 @@ from .gate import Gate
 from .journal import Journal
 from .lanes import CHECK_INTERVAL, Lane, LoopLane
 from .logbook import Logbook
-from .repeats import Repeats
+from .rules import StepRules
 from .store import InlineSteps, ServerSteps, StaleLease
 from .suspension import Suspension
 from .writer import POLL_INTERVAL, Write, Writer
@@ -43,6 +41,7 @@ class Steps:
         attempt: AttemptState,
         store: InlineSteps | ServerSteps,
         listing: Wire,
+        create_rules: Callable[[Gate, Journal, Writer, str], StepRules],
         emitter: Emitter,
         logbook: Logbook,
         stubs: Mapping[str, Callable[..., object]],
@@ -56,8 +55,8 @@ class Steps:
         self.journal = Journal(listing)
         self.writer = Writer(self.gate, store, listing, emitter)
         self.suspension = Suspension(self.gate, self.journal, self.writer, store)
-        self.failures = Failures(self.gate, self.journal, self.writer, store)
-        self.repeats = Repeats(attempt.id, store.scope, self.journal, self.writer)
+        self.rules = create_rules(self.gate, self.journal, self.writer, store.scope)
+        self.failures = Failures(self.gate, self.journal, self.writer, store, self.rules)
         self.has_cancelled_task = False
         self._logbook = logbook
         self._refused_calls = 0
@@ -67,7 +66,6 @@ class Steps:
         self._has_raised = False
         self._has_failed_by_replay = False
         self._is_settled = False
-        self._refusal: MillpondError | None = None
 
     def lane(self, *, is_async: bool) -> Lane:
         owner = asyncio.get_running_loop() if is_async else threading.current_thread()
@@ -77,10 +75,8 @@ class Steps:
             lane = LoopLane(self.gate, self.journal, Branches(_branch_test(), self.attempt.coroutine))
         return self._lanes.setdefault(owner, lane or Lane(self.gate, self.journal))
 
-    def can_unwind(self, lane: Lane) -> bool:
-        """Returns whether a suspension here leaves the effects of the stored steps in place."""
-        branches = lane.branches if isinstance(lane, LoopLane) else None
-        return len(self._lanes) == 1 and can_unwind(branches, self.journal.calls.copy().values())
+    def may_release(self) -> bool:
+        return self.rules.may_release(list(self._lanes.values()))
 
     def keep_input(self, parsed: Wire) -> None:
         # An older server reports the first thing that it does not know, which must be a field.
@@ -95,9 +91,8 @@ class Steps:
         while True:
             with self.gate.lock:
                 if self.gate.is_open:
-                    self.failures.note_start()
                     task = current_task() if isinstance(lane, LoopLane) else None
-                    self.repeats.note_start(kind, task)
+                    self.rules.note_start(kind, task)
                     return [self.journal.open(kind, name, lane.after, task) for name in names]
                 self.suspension.note_late_branch()
             if self._is_settled:
@@ -124,7 +119,7 @@ class Steps:
         self.suspension.note_late_branch()
 
     def check_try(self, *, is_retry: bool) -> None:
-        """A step that the task has just called counts as in flight at its end. Any other try could follow a refund."""
+        """Lets only a first try start after the task has ended. A retry could undo the task's compensation."""
         if is_retry or self._has_failed_by_replay:
             self.gate.check_open()
         else:
@@ -133,21 +128,6 @@ class Steps:
     def check_upload(self) -> None:
         """A call's jobs are still sent after the task has returned. After an error, its retry sends the rest."""
         self.check_try(is_retry=self._has_raised)
-
-    def refuse_new_key(self, failed: Call) -> NoReturn:
-        """Fails the attempt. Its retry runs the failed call again, which suits a loop of tries and one of items."""
-        remedy = "give each item its own name, or retry inside the step or with job.using(retries=…)"
-        if failed.state == "absent":
-            self._refuse(failed.key.name, failed.error, remedy)
-        # Running the failed call again could add its effect to that of a fallback.
-        problem = _repeat_problem(failed.key.name, failed.error)
-        error = TerminalError(f"{problem}; a retry cannot run it again, since other steps have started; {remedy}")
-        error.__cause__ = failed.error
-        self.gate.halt(error)
-
-    def refuse_unstored_repeat(self, name: str, cause: BaseException) -> NoReturn:
-        """An older server stores no failure, so a later run could not tell which call a result belongs to."""
-        self._refuse(name, cause, "give each item its own name, or retry inside the step")
 
     def join(self) -> Operation[None]:
         """Lets the steps in flight finish and be stored, unless the attempt is cancelled."""
@@ -166,7 +146,7 @@ class Steps:
     def raise_verdict(self, error: BaseException | None) -> None:
         """Overrules the task's result or `error`, unless a step raised that before a suspension or its repeat."""
         verdict = self.gate.verdict
-        may_yield = isinstance(verdict, JobSuspended) or verdict is self._refusal
+        may_yield = isinstance(verdict, JobSuspended) or verdict is self.gate.refusal
         if may_yield and error is not None and self.failures.is_unsaved_step_error(error):
             is_unwinding = any(isinstance(each, JobSuspended) for each in leaves(error))
             if not is_unwinding or self.writer.is_older_server:
@@ -181,8 +161,8 @@ class Steps:
                 return Blame({})
             if self.gate.is_suspended:
                 yield from self._save_for_next_run()
-            elif self._refusal and self.gate.verdict is self._refusal:
-                blame = yield from self.failures.after_error(self._refusal, has_run_steps=self._has_run_steps)
+            elif self.gate.refusal and self.gate.verdict is self.gate.refusal:
+                blame = yield from self.failures.after_error(self.gate.refusal, has_run_steps=self._has_run_steps)
                 return blame._replace(is_refused_repeat=True)
             elif error is None:
                 yield from self.failures.after_return()
@@ -195,20 +175,14 @@ class Steps:
     def free(self) -> list[BaseException | None]:
         """Returns the errors whose tracebacks still hold the task's variables."""
         self.journal.free()
-        self.repeats.free()
+        self.rules.free()
         self.suspension.free()
         self._lanes.clear()
         self._awaited_at_refusal = {}
         return [self.gate.verdict, *self.gate.snoozes, *self.failures.free()]
 
-    def _refuse(self, name: str, cause: BaseException | None, remedy: str) -> NoReturn:
-        error = MillpondError("invalid_state", f"{_repeat_problem(name, cause)}; {remedy}")
-        error.__cause__ = cause
-        self._refusal = self._refusal or error
-        self.gate.halt(error)
-
     def _stop_endless_loop(self, lane: Lane) -> Operation[None]:
-        """`gather` with `return_exceptions` hides even a `TaskInterrupted` from a loop, but no cancellation."""
+        """Cancels a task that keeps calling steps after its verdict, as `gather` with `return_exceptions` hides that."""
         self._refused_calls += 1
         if self._refused_calls <= _REFUSED_CALLS_MAX:
             return
@@ -260,8 +234,3 @@ def _branch_test() -> Callable[[Context], bool]:
     job = running.get(None)
     outer_step = running_step.get()
     return lambda context: context.get(running) is job and context.get(running_step) is outer_step
-
-
-def _repeat_problem(name: str, cause: BaseException | None) -> str:
-    reason = f"{type(cause).__name__}: {cause}".removesuffix(": ")
-    return f"step {name!r} was called again after it raised ({reason})"

@@ -15,9 +15,7 @@ from .._wire.stored_error import stored_error
 from .._wire.typed import result_types
 from .branches import has_outlived_gather
 from .call import Call, StepCall, replay_of
-from .error_fields import redacted_tokens
 from .lanes import CHECK_INTERVAL, GRACE, Lane
-from .replayed_error import dump_error, load_error
 from .results import Results
 from .runner import Steps
 from .writer import Write
@@ -39,7 +37,8 @@ def run_step(
     [call] = yield from steps.open(lane, "run", [name])
     try:
         bound = functools.partial(steps.stubs.get(name, function), *args, **kwargs)
-        return (yield from _Step(steps, lane, call, options, bound, Results(steps.gate, name, types)).run())
+        results = Results(steps.gate, steps.rules, name, types)
+        return (yield from _Step(steps, lane, call, options, bound, results).run())
     finally:
         steps.close(lane, call)
 
@@ -66,7 +65,7 @@ class _Step:
         self._error: BaseException | None = None
         self._started = now()
         self._duration = 0.0
-        self._earlier_error = steps.repeats.note_call(call, function, has_retries=options.retries is not None)
+        self._key = steps.rules.key_of(call, function, has_retries=options.retries is not None)
         steps.failures.note_step(call, has_breaker=options.circuit_breaker)
 
     def run(self) -> Operation[Any]:
@@ -87,11 +86,10 @@ class _Step:
             raise
         if call.state == "completed":
             return self._results.load(call.entry)
-        error = self._replayed_error() if self._error is None else self._error
+        error = self._steps.rules.restore_error(call) if self._error is None else self._error
         if call.state == "absent":
             self._steps.defer(Write(call, self._failure(error) | {"order": call.order}))
         self._steps.failures.add(call, error)
-        self._steps.repeats.note_error(call, error)
         raise error
 
     @property
@@ -108,23 +106,12 @@ class _Step:
 
     def _may_release(self) -> bool:
         """A task has to expect a suspension at a step with retries, but not at any other."""
-        return bool(self._options.retries) or self._steps.can_unwind(self._lane)
-
-    def _replayed_error(self) -> BaseException:
-        error = load_error(self._call.entry, self._attempt.rules.errors)
-        for field in redacted_tokens(error):
-            self._steps.writer.warn(
-                f"the field {field} of the stored error of step {self._name!r} is redacted; if the task needs it, return "
-                "it from the step",
-                f"redacted {self._name} {field}",
-            )
-        return error
+        return bool(self._options.retries) or self._steps.may_release()
 
     def _try(self) -> Operation[None]:
         call = self._call
         yield from self._lane.start(call)
-        if failed := self._steps.repeats.failure_repeated_by(call):
-            self._steps.refuse_new_key(failed)
+        self._key.check_before_save()
         if self._attempt.is_stopping:
             yield from self._steps.suspension.hold_while_stopping(self._lane, call, self._may_release)
         with self._lane.working(call):
@@ -136,8 +123,7 @@ class _Step:
                     "all branches with return_exceptions=True",
                     f"gather {self._name}",
                 )
-            if self._earlier_error is not None and self._steps.writer.is_older_server:
-                self._steps.refuse_unstored_repeat(self._name, self._earlier_error)
+            self._key.check_after_save()
             self._steps.note_effect()
             self._error = None
             try:
@@ -152,9 +138,7 @@ class _Step:
         self._started = now()
         try:
             with self._attempt.as_current(), self._steps.emitter.running(self._call.key, self._try_number):
-                repeats = self._steps.repeats
-                step = repeats.step_context(self._call)
-                result = yield StepCall(step, repeats.identity(self._call), self._try_number, self._function)
+                result = yield StepCall(self._key.step_context(), self._key.identity, self._try_number, self._function)
         except BaseException as error:
             if isinstance(error, Exception):
                 self._error = error
@@ -177,7 +161,7 @@ class _Step:
             return
         outcome = chosen_outcome(error)
         if isinstance(outcome, SnoozeError):
-            self._gate.snoozes.append(error)
+            self._gate.add_snooze(error)
             self._gate.suspend(f"step {self._name!r} has snoozed the job", {"delay": duration(outcome.delay)})
         is_outage = self._attempt.rules.is_outage(error) if self._options.circuit_breaker else False
         fields = self._failure(error) | given(outage=is_outage)
@@ -209,13 +193,12 @@ class _Step:
         return self._gate.guard(self._steps.writer.write([Write(self._call, fields, feature, has_replay)]))
 
     def _failure(self, error: BaseException, **replay: object) -> Wire:
-        if self._steps.repeats.has_read_key(self._call):
-            replay["read_key"] = True
+        described = self._steps.rules.describe_error(self._call, error)
         return {
             "error": stored_error(error),
             "tries": self._try_number,
             "duration": duration(self._duration),
-            "replay": {"error": dump_error(error), "attempt": self._attempt.retry_count} | replay,
+            "replay": described | {"attempt": self._attempt.retry_count} | replay,
         }
 
     def _note_cancellation(self, cancellation: asyncio.CancelledError) -> None:
@@ -230,8 +213,8 @@ class _Step:
         if is_unprompted or self._was_interrupted:
             self._steps.failures.add(call, cancellation)
             self._lane.react_to(call)
-        if call.error is not None or self._steps.writer.is_older_server:
-            self._steps.repeats.note_error(call, cancellation)
+        elif self._steps.writer.is_older_server:
+            self._steps.rules.note_failure(call, cancellation)
 
     def _await_cancellation(self) -> Operation[None]:
         """Lets the task's timeout expire again. If the attempt has no time for that, the stored TimeoutError stands in."""

@@ -18,6 +18,7 @@ from .._operation import Operation, arun, run
 from .._records import Wire
 from .arguments import ParsedArguments
 from .emitter import Emitter
+from .inferred.rules import InferredRules
 from .lanes import Lane
 from .logbook import Logbook
 from .runner import Steps
@@ -195,7 +196,8 @@ class TaskRun:
             self.steps.raise_verdict(sys.exception())
 
     def _create_steps(self, store: InlineSteps | ServerSteps, listing: Wire) -> Steps:
-        return Steps(self.attempt, store, listing, self.emitter, self.logbook, self._stubs)
+        """Chooses the rules, which nothing else may import."""
+        return Steps(self.attempt, store, listing, InferredRules, self.emitter, self.logbook, self._stubs)
 
     def _open_store(self) -> InlineSteps | ServerSteps:
         attempt = self.attempt

@@ -123,7 +123,7 @@ def _first_of(
         raise
     else:
         record_receipt(steps, winner)
-        steps.repeats.note_receipt(winner)
+        steps.rules.note_receipt(winner)
         cancel(steps, [call for call in calls if call is not winner], is_race)
         return winner
     finally:

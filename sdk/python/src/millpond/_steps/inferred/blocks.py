@@ -9,8 +9,8 @@ import traceback
 from collections.abc import Iterable, Iterator
 from types import CodeType, FrameType
 
-from .branches import Branches, frames_of
-from .call import Call, StepCall, current_task
+from ..branches import Branches, frames_of
+from ..call import Call, StepCall, current_task
 
 _CALLER_OF_TASKS = "millpond._tasks.execution"
 

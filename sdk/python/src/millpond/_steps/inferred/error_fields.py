@@ -9,9 +9,9 @@ from pathlib import PurePath
 from types import ModuleType
 from typing import Any
 
-from .._wire.error_attributes import attributes_of
-from .._wire.snapshot import Codec
-from .._wire.stored_error import Redactor
+from ..._wire.error_attributes import attributes_of
+from ..._wire.snapshot import Codec
+from ..._wire.stored_error import Redactor
 
 _REDACTED = "[redacted]"
 # A task continues from such a token. Any other can be a credential with the name of its service.

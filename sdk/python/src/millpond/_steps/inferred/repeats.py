@@ -10,13 +10,15 @@ from decimal import Decimal
 from enum import Enum
 from pathlib import PurePath
 from threading import get_ident
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, NoReturn
 from uuid import UUID
 
-from .._step_call import StepContext
-from .call import Call, StepKey, replay_of
-from .journal import Journal
-from .writer import Writer
+from ..._errors import TerminalError
+from ..._step_call import StepContext
+from ..call import Call, StepKey, replay_of
+from ..gate import Gate
+from ..journal import Journal
+from ..writer import Writer
 
 # A digest reads only the start of large arguments.
 _PARTS_MAX = 100
@@ -44,8 +46,8 @@ class _KeyedFailure(NamedTuple):
 
 
 class Repeats:
-    def __init__(self, job_id: str, scope: str, journal: Journal, writer: Writer) -> None:
-        self._job_id = job_id
+    def __init__(self, gate: Gate, journal: Journal, writer: Writer, scope: str) -> None:
+        self._gate = gate
         self._scope = scope
         self._journal = journal
         self._writer = writer
@@ -57,22 +59,18 @@ class Repeats:
         self._kept: dict[Call, int] = {}
         """The occurrence whose key a call has taken over."""
         self._doubtful: set[Call] = set()
-        self._immediate: dict[Call, Call] = {}
-        """The failed call that a new one repeats at once, with the same arguments, after its key was read."""
+        """The repeats that could be either a retry or another item. They warn if their key is read."""
         self._read: set[StepKey] = set()
         """The calls whose key this or an earlier try has read, so that a service may have acted on it."""
         self._changed: set[str] = set()
         self._last_wait_position = 0
 
-    def note_call(
-        self, call: Call, function: "functools.partial[object]", *, has_retries: bool
-    ) -> BaseException | None:
-        """Returns what a step of this name has raised last."""
+    def key_of(self, call: Call, function: "functools.partial[object]", *, has_retries: bool) -> "_Key":
         name = call.key.name
         if replay_of(call.entry).get("read_key"):
             self._read.add(call.key)
         if digest := _digest(self._scope, function):
-            call.replay["arguments"] = digest
+            call.remember("arguments", digest)
             if call.state != "absent" and replay_of(call.entry).get("arguments", digest) != digest:
                 self._changed.add(name)
         if name in self._changed and self._journal.is_repeated(call.key):
@@ -92,9 +90,11 @@ class Repeats:
             if not digest or has_waited != is_same:
                 self._doubtful.add(call)
         keyed = self._keyed.pop((name, digest), None)
+        repeated = None
         if keyed and not has_retries and not call.entry and self._last_wait_position <= keyed.position:
-            self._immediate[call] = keyed.call
-        return self._raised.get(name)
+            repeated = keyed.call
+        identity = f"{self._kept.get(call, call.key.occurrence)}/{name}"
+        return _Key(self, call, identity, repeated, self._raised.get(name))
 
     def note_start(self, kind: str, task: object) -> None:
         """Programs for 0.5 rely on a new key for a step whose branch has made a `job.call` since its failure."""
@@ -104,10 +104,6 @@ class Repeats:
 
     def has_read_key(self, call: Call) -> bool:
         return call.key in self._read
-
-    def failure_repeated_by(self, call: Call) -> Call | None:
-        """Returns the failed call whose effect this one could repeat with a new key, or be skipped for with the old."""
-        return self._immediate.get(call)
 
     def note_error(self, call: Call, error: BaseException) -> None:
         self._failed[call.key.name] = call, self._journal.position
@@ -119,21 +115,34 @@ class Repeats:
     def note_receipt(self, wait: Call) -> None:
         self._last_wait_position = max(self._last_wait_position, wait.position)
 
-    def identity(self, call: Call) -> str:
-        return f"{self._kept.get(call, call.key.occurrence)}/{call.key.name}"
-
-    def step_context(self, call: Call) -> StepContext:
-        _, name, occurrence = call.key
-        key = hashlib.sha256(f"{self._scope}/{self.identity(call)}".encode()).hexdigest()[:32]
-        step = _WatchedStep(self._job_id, name, occurrence, key)
-        vars(step)["on_read"] = functools.partial(self._note_read, call)
-        return step
-
     def free(self) -> None:
         self._failed.clear()
         self._raised.clear()
         self._keyed.clear()
-        self._immediate.clear()
+
+    def step_context(self, key: "_Key") -> StepContext:
+        _, name, occurrence = key.call.key
+        digest = hashlib.sha256(f"{self._scope}/{key.identity}".encode()).hexdigest()[:32]
+        step = _WatchedStep(self._gate.attempt.id, name, occurrence, digest)
+        vars(step)["on_read"] = functools.partial(self._note_read, key.call)
+        return step
+
+    def refuse_new_key(self, failed: Call) -> NoReturn:
+        """Fails the attempt. Its retry runs the failed call again, which suits a loop of tries and one of items."""
+        problem = _repeat_problem(failed.key.name, failed.error)
+        remedy = "give each item its own name, or retry inside the step or with job.using(retries=…)"
+        if failed.state == "absent":
+            self._gate.refuse(f"{problem}; {remedy}", failed.error)
+        # Running the failed call again could add its effect to that of a fallback.
+        error = TerminalError(f"{problem}; a retry cannot run it again, since other steps have started; {remedy}")
+        error.__cause__ = failed.error
+        self._gate.halt(error)
+
+    def check_server(self, name: str, cause: BaseException) -> None:
+        """Refuses a repeat on an older server. That stores no failure, so a result could belong to either call."""
+        if self._writer.is_older_server:
+            remedy = "give each item its own name, or retry inside the step"
+            self._gate.refuse(f"{_repeat_problem(name, cause)}; {remedy}", cause)
 
     def _note_read(self, call: Call) -> None:
         self._read.add(call.key)
@@ -146,8 +155,36 @@ class Repeats:
             )
 
 
+@dataclasses.dataclass(slots=True)
+class _Key:
+    repeats: Repeats
+    call: Call
+    identity: str
+    repeated: Call | None
+    """The failed call that it repeats at once, with the same arguments, after that has read its key."""
+    earlier_error: BaseException | None
+    """What a step of its name has raised last."""
+
+    def step_context(self) -> StepContext:
+        return self.repeats.step_context(self)
+
+    def check_before_save(self) -> None:
+        # A new key could repeat the failed call's effect, and the old one could skip a new item.
+        if self.repeated:
+            self.repeats.refuse_new_key(self.repeated)
+
+    def check_after_save(self) -> None:
+        if self.earlier_error is not None:
+            self.repeats.check_server(self.call.key.name, self.earlier_error)
+
+
+def _repeat_problem(name: str, cause: BaseException | None) -> str:
+    reason = f"{type(cause).__name__}: {cause}".removesuffix(": ")
+    return f"step {name!r} was called again after it raised ({reason})"
+
+
 def _digest(scope: str, function: "functools.partial[object]") -> str | None:
-    """It is too short to reveal a secret among the arguments."""
+    """Returns a digest of the arguments, which is too short to reveal a secret among them."""
     if not function.args and not function.keywords:
         return None
     values: Sequence[object] = [*function.args, function.keywords] if function.keywords else function.args

@@ -5,16 +5,17 @@ A task may ignore such a result, so one that cannot be restored becomes a placeh
 
 import sys
 from contextlib import suppress
-from enum import Enum
+from enum import Enum, ReprEnum
 from importlib.util import find_spec
 from itertools import accumulate
 from typing import Any, NoReturn
 
-from .._records import Wire
-from .._wire.json import encode
-from .._wire.snapshot import Codec, Unsupported, class_name, find_classes, restore, snapshot
+from ..._records import Wire
+from ..._warnings import warn_once
+from ..._wire.json import encode
+from ..._wire.snapshot import Codec, Unsupported, class_name, find_classes, restore, snapshot
+from ..gate import Gate
 from .error_fields import has_credential, is_secret
-from .gate import Gate
 
 # A job's 1,000 steps then fit its journal, even if the task ignores them all.
 _SNAPSHOT_BYTES_MAX = 15_000
@@ -37,16 +38,22 @@ def dump_object(result: object) -> Wire:
     return fields
 
 
-def restore_object(replay: Wire) -> Any:
-    """Raises `Unsupported` if there is no snapshot, or if its classes have changed or are not loaded."""
-    with suppress(Exception):
-        return restore(replay["snapshot"], _ResultCodec)
-    raise Unsupported
+def describe_json(result: object) -> Wire:
+    """Keeps the member of an enum that is also JSON, unless tasks that format its value would get other text."""
+    if isinstance(result, ReprEnum):
+        return dump_object(result)
+    if kind := _first_enum(result):
+        _warn_of_value(class_name(kind))
+    return {}
 
 
 def load_object(gate: Gate, name: str, replay: Wire) -> Any:
-    with suppress(Unsupported):
-        return restore_object(replay)
+    # There may be no snapshot, and its classes may have changed or not be loaded.
+    with suppress(Exception):
+        return restore(replay["snapshot"], _ResultCodec)
+    if "lost" not in replay:
+        _warn_of_value(replay["classes"][0])
+        raise Unsupported
     if replay.get("is_enum"):
         # No placeholder could notice a comparison with `is`.
         gate.fail(f"step {name!r} ran, but its member of the enum {replay['classes'][0]} cannot be restored; {_REMEDY}")
@@ -54,6 +61,20 @@ def load_object(gate: Gate, name: str, replay: Wire) -> Any:
     if "snapshot" in replay and _has_moved(classes[0]):
         return _ResultWithoutClass(gate, name, f"step {name!r} ran, but its result's class {classes[0]} is missing", [])
     return LostResult(gate, name, replay["lost"], classes)
+
+
+def _first_enum(value: object) -> type | None:
+    """Returns the class of the first member of an enum in a value that JSON accepts."""
+    if isinstance(value, dict | list | tuple):
+        return next(filter(None, map(_first_enum, value.values() if isinstance(value, dict) else value)), None)
+    return type(value) if isinstance(value, Enum) else None
+
+
+def _warn_of_value(name: str) -> None:
+    warn_once(
+        f"a step's {name} arrives as its value, so `is` and `isinstance` do not match it; compare it with ==, or use "
+        "job.using(result_type=…)"
+    )
 
 
 def _has_moved(name: str) -> bool:
@@ -132,7 +153,7 @@ class LostResult:
 
 
 class _ResultWithoutClass(LostResult):
-    """An earlier run had the object itself. Its class may have moved, so `isinstance` and `match` have no answer."""
+    """An earlier run had the object itself. Its class may have moved, so `isinstance` and `match` fail the job."""
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:

@@ -1,0 +1,1 @@
+"""The guesses that released tasks need, which ../README.md lists."""
