@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 
 from millpond import Millpond, _clock
 from millpond._operation import Sleep
-from millpond._steps.memory import MemoryJournal
+from millpond._stores.memory_journal import MemoryJournal
 from millpond._tasks.execution import Execution
 
 EPOCH = datetime(2020, 1, 1, tzinfo=UTC)

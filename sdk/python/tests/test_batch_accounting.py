@@ -23,7 +23,7 @@ ACTIONS = st.tuples(
 
 @pytest.fixture(autouse=True)
 def small_pages(monkeypatch):
-    monkeypatch.setattr("millpond._sending.batch.JOBS_PER_REQUEST", 2)
+    monkeypatch.setattr("millpond._batch_send.JOBS_PER_REQUEST", 2)
 
 
 def cut_off(jobs):

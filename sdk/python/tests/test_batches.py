@@ -43,7 +43,7 @@ def queue(app):
 
 @pytest.fixture
 def small_pages(monkeypatch):
-    monkeypatch.setattr("millpond._sending.batch.JOBS_PER_REQUEST", 2)
+    monkeypatch.setattr("millpond._batch_send.JOBS_PER_REQUEST", 2)
     monkeypatch.setattr("millpond._listing.PAGE_SIZE_MAX", 2)
 
 
@@ -69,7 +69,7 @@ def test_requests_are_split_by_size_and_a_lost_creation_is_repeated(app, queue, 
             sizes.append(len(json.loads(body)["jobs"]))
             return sizes[-1] > 2 and (413, b"")
 
-    monkeypatch.setattr("millpond._sending.batch.REQUEST_BYTES_MAX", 3500)
+    monkeypatch.setattr("millpond._batch_send.REQUEST_BYTES_MAX", 3500)
     queue.ensure()
     proxy.before = limit
     proxy.lose_once("/jobBatches")

@@ -384,7 +384,7 @@ def test_a_unit_test_runs_called_tasks_or_their_stubs():
 
 
 def test_endless_recursion_fails_at_the_depth_limit(monkeypatch):
-    monkeypatch.setattr("millpond._steps.store._DEPTH_MAX", 3)
+    monkeypatch.setattr("millpond._stores.steps._DEPTH_MAX", 3)
     app = Millpond()
 
     @app.task(log_failures=False)

@@ -406,7 +406,7 @@ def test_a_failed_early_send_is_repeated_at_the_commit_or_the_next_read(run, req
         add.enqueue(0, 0), mail.enqueue(0)
         count = 2
         request = Connection.request
-        mock.patch("millpond._sending.batch.JOBS_PER_REQUEST", 1).start()
+        mock.patch("millpond._batch_send.JOBS_PER_REQUEST", 1).start()
 
         def fail(read, at, is_stored):
             numbers = itertools.count()

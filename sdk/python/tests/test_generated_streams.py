@@ -14,7 +14,7 @@ from hypothesis import HealthCheck, given, seed, settings, strategies
 from test_generated_steps import HANDLERS, HANDLERS_PER_TEST, SEED, Declined, World
 
 from millpond import JobSuspended, current_job
-from millpond._streams.memory import MemoryStream
+from millpond._stores.memory_stream import MemoryStream
 
 
 class EmittingWorld(World):

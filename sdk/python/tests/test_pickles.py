@@ -3,6 +3,9 @@
 import json
 import os
 import pickle
+import subprocess
+import sys
+import textwrap
 from pathlib import Path
 
 import psycopg
@@ -35,3 +38,20 @@ def test_a_client_starts_its_attached_server(pickles, tmp_path):
     text = pickles["attached"].replace("/DATA", str(tmp_path / "data")).replace("SOCKETS", sockets)
     with pickle.loads(text.encode("latin-1")) as app:
         assert app.job_queue("q").send(1).get().data == 1
+
+
+def test_what_a_task_of_0_5_0_has_pickled_loads_in_a_process_that_has_not_imported_the_sdk():
+    program = """
+        import json, pickle, sys
+
+        objects = {name: pickle.loads(text.encode("latin-1")) for name, text in json.load(sys.stdin).items()}
+        response, headers = objects["error_arguments"]
+        assert (response.status, headers["RETRY"]) == (503, "1")
+        step = objects["repeated_step"]
+        assert (step.name, step.occurrence, len(step.idempotency_key)) == ("pay", 2, 32)
+        app, id = objects["inline_job"]
+        assert [entry["state"] for entry in app._client.inline_steps[id].entries] == ["failed", "completed"]
+        assert [chunk["data"] for chunk in app._client.inline_streams[id].chunks] == ["chunk"]
+    """
+    recorded = (Path(__file__).parent / "pickles/02ef5819-steps.json").read_bytes()
+    subprocess.run([sys.executable, "-c", textwrap.dedent(program)], input=recorded, check=True)

@@ -11,6 +11,7 @@ from uuid import UUID
 
 from ._attached import TemporaryStore
 from ._batch import JobBatch, start_batch
+from ._batch_send import Members
 from ._client import DEFAULT_SCHEMA, Client, EventName, select_server
 from ._codec import Codec, coder_for
 from ._context import JobContext
@@ -41,12 +42,11 @@ from ._queue_task import ABSENT, Decorator, QueueTask, QueueTaskOptions, StubOpt
 from ._queues import Queue, Topic
 from ._records import Job, JobBatchStatus, JobQueueInfo, LimitInfo, Wire, read_batch, read_job_queue, read_limit
 from ._send import PreparedJob, Sender
-from ._sending.batch import Members
 from ._task import Task
+from ._task_rules import SharedQueueTaskOptions, take_rule_options
 from ._tasks.decorators import FailureTask, QueueTaskDecorator, TaskDecorator
 from ._tasks.inline import run_inline
 from ._tasks.registry import Registry
-from ._tasks.rules import SharedQueueTaskOptions, take_rule_options
 from ._wire.names import check_id, check_name
 
 P = ParamSpec("P")

@@ -4,8 +4,10 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import Any, Generic, TypeVar
 
+from ._batch_send import SKIPPED_LISTED_MAX, BatchSender, Members, add_in_transaction, peek
 from ._client import Client
 from ._clock import now
+from ._deferred import DeferredSend
 from ._errors import MillpondError, name_role
 from ._handle import JobHandle
 from ._http.attempt import AttemptRequests
@@ -25,8 +27,6 @@ from ._records import (
     read_counts,
 )
 from ._send import PreparedJob, Sender, check_prepared, with_id
-from ._sending.batch import SKIPPED_LISTED_MAX, BatchSender, Members, add_in_transaction, peek
-from ._sending.deferred import DeferredSend
 from ._sending.repeats import Repeats
 from ._sending.sql import require_transaction
 from ._warnings import warn_once

@@ -11,16 +11,16 @@ from typing import Any, ClassVar, Literal, TypeAlias, get_args
 from ._attached import AttachedServer, on_database, on_directory
 from ._codec import PLAIN, Coder
 from ._declarations import TASKS_PER_QUEUE, Declarations, QueueDeclaration, linked_queues
+from ._deferred import Transaction
 from ._errors import MillpondError, invalid_field
 from ._http.connection import Connection
 from ._middleware import Layer
 from ._operation import Operation
 from ._queue_setup import QUEUE_DEFAULTS, change_queue, create_queue
 from ._records import Wire
-from ._sending.deferred import Transaction
-from ._sending.shared_keys import SharedKeys
-from ._steps.store import InlineSteps
-from ._streams.memory import MemoryStream
+from ._shared_keys import SharedKeys
+from ._stores.memory_stream import MemoryStream
+from ._stores.steps import InlineSteps
 
 EventName: TypeAlias = Literal["completed", "retried", "failed"]
 

@@ -19,7 +19,7 @@ from ._operation import Operation, Sleep, arun, both, run
 from ._options import Duration, duration, given
 from ._records import Job, JobStep, Wire, read_step
 from ._running import running
-from ._steps.store import needing_steps
+from ._stores.steps import needing_steps
 from ._streams.response import events_response
 from ._streams.viewer import Viewer
 from ._warnings import warn_once

@@ -7,7 +7,7 @@ from ._errors import MillpondError, invalid_field
 from ._operation import Operation, both
 from ._options import COST_MAX, Duration, LimitOptions, NamedLimit, given, parse_duration, to_wire
 from ._records import LimitInfo, Wire, read_limit
-from ._steps.store import lacks_route
+from ._stores.steps import lacks_route
 from ._wire.names import check_name
 
 _PER_MAX = 31 * 86400

@@ -1,9 +1,10 @@
-"""Loads the pickles of 0.4.0, which contain the module names and attributes that private classes had then."""
+"""Loads the pickles of earlier releases, which contain the module names and attributes that private classes had then."""
 
 import dataclasses
 import sys
 from typing import Any
 
+from . import _shared_keys, _task_cost, _task_rules
 from ._attached.server import AttachedServer, State
 from ._client import Client
 from ._http import blocking, connection, transport
@@ -11,18 +12,30 @@ from ._http.database_id import KnownDatabases
 from ._http.newer_fields import NewerFields
 from ._records import Attempt, Job, JobQueueInfo, JobStep, MemberCounts
 from ._send import PreparedJob
-from ._steps import store
+from ._steps.inferred import error_fields, repeats
+from ._stores import memory_calls, memory_journal, memory_stream, steps
 from ._tasks import inline, registry
 from ._wire import typed
 
 _MOVED = {
+    # 0.4.0
     "millpond._blocking_http": blocking,
     "millpond._connection": connection,
     "millpond._inline": inline,
     "millpond._registry": registry,
-    "millpond._step_store": store,
+    "millpond._step_store": steps,
     "millpond._transport": transport,
     "millpond._typed": typed,
+    # 0.5.0
+    "millpond._sending.shared_keys": _shared_keys,
+    "millpond._steps.error_fields": error_fields,
+    "millpond._steps.memory": memory_journal,
+    "millpond._steps.memory_calls": memory_calls,
+    "millpond._steps.repeats": repeats,
+    "millpond._steps.store": steps,
+    "millpond._streams.memory": memory_stream,
+    "millpond._tasks.cost": _task_cost,
+    "millpond._tasks.rules": _task_rules,
 }
 
 

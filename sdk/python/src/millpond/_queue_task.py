@@ -9,7 +9,7 @@ from ._options import Duration, GroupLimit, JobOptions, JobQueueOptions, JobQueu
 from ._records import Wire
 from ._send import PreparedJob
 from ._task import Task
-from ._tasks.rules import TaskOptions, take_rule_options
+from ._task_rules import TaskOptions, take_rule_options
 from ._wire.names import check_name
 from ._wire.typed import require_pydantic, signature_of
 

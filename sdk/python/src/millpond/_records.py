@@ -273,6 +273,12 @@ class Message:
     lease: Wire = field(repr=False)
 
 
+def replay_of(step: Wire) -> Wire:
+    """Returns what a worker has stored for a step's replay. Another client can have stored any JSON there."""
+    replay = step.get("replay")
+    return replay if isinstance(replay, dict) else {}
+
+
 def task_name(job: Wire) -> str | None:
     name = job["data"].get("task") if isinstance(job["data"], dict) else None
     return name if isinstance(name, str) else None

@@ -12,6 +12,7 @@ from urllib.parse import quote
 from ._client import Client
 from ._clock import now
 from ._declarations import LINKS, linked_queues, without_idle_declared_options
+from ._deferred import DeferredSend, Transaction
 from ._errors import MillpondError, invalid_field, seconds
 from ._handle import REFUSAL_KEYS, JobHandle
 from ._http.connection import JOBS_PER_REQUEST, PROBE_INTERVAL
@@ -20,7 +21,6 @@ from ._middleware import around_send
 from ._operation import Operation
 from ._options import Duration
 from ._records import Wire
-from ._sending.deferred import DeferredSend, Transaction
 from ._sending.deferred_handle import DeferredHandle, FixedIdHandle
 from ._sending.sql import call_in_transaction, for_schema, has_newer_schema, send_in_transaction
 from ._wire.json import encode

@@ -16,7 +16,7 @@ from ._operation import arun, run
 from ._options import Duration, JobOptions, ServiceSettings, given_names, overridden
 from ._records import Wire
 from ._send import PreparedJob, Sender
-from ._tasks.rules import TaskRules
+from ._task_rules import TaskRules
 from ._wire.names import check_id, check_name
 
 P = ParamSpec("P")

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from .._codec import PLAIN
 from .._errors import TerminalError
 from .._records import Wire
-from .._tasks.rules import TaskRules
+from .._task_rules import TaskRules
 
 
 @dataclass(slots=True)

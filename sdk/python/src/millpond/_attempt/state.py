@@ -17,7 +17,7 @@ from .._options import parse_duration
 from .._records import Wire, task_name
 from .._running import RunningJob, jobs_with_codec, running
 from .._task import Task
-from .._tasks.rules import DEFAULT_RULES, TaskRules
+from .._task_rules import DEFAULT_RULES, TaskRules
 from .._warnings import warn_once
 from .._wire.json import valid_text
 

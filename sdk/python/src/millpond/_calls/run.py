@@ -5,9 +5,9 @@ from contextlib import nullcontext
 from typing import Any
 
 from .._operation import Operation
-from .._records import Wire
+from .._records import Wire, replay_of
 from .._steps import waits
-from .._steps.call import Call, replay_of
+from .._steps.call import Call
 from .._steps.lanes import Lane
 from .._steps.runner import Steps
 from .digests import digests_of, is_reordered

@@ -14,7 +14,7 @@ from .._send import REQUEST_BYTES_MAX, PreparedJob, Sender, locate, with_debounc
 from .._steps.call import Call
 from .._steps.lanes import Lane
 from .._steps.runner import Steps
-from .._steps.store import InlineSteps, ServerSteps
+from .._stores.steps import InlineSteps, ServerSteps
 from .._wire.json import encode
 from .request import CallRequest
 

@@ -2,8 +2,8 @@
 
 from typing import Any, ClassVar, Self, TypeVar
 
+from .._deferred import DeferredSend
 from .._handle import JobHandle
-from .deferred import DeferredSend
 
 R_co = TypeVar("R_co", covariant=True)
 

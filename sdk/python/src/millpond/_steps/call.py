@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from .._records import Wire
+from .._records import Wire, replay_of
 from .._step_call import StepContext, StepTry, running_step, running_try
 
 
@@ -21,12 +21,6 @@ class StepKey(NamedTuple):
 
 def key_of(step: Wire) -> StepKey:
     return StepKey(step["kind"], step["name"], step["occurrence"])
-
-
-def replay_of(step: Wire) -> Wire:
-    """Another client can have stored any JSON there."""
-    replay = step.get("replay")
-    return replay if isinstance(replay, dict) else {}
 
 
 def current_task() -> asyncio.Task[Any] | None:

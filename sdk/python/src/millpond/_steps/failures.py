@@ -6,14 +6,14 @@ from typing import NamedTuple
 
 from .._errors import MillpondError, SnoozeError, TerminalError, chosen_outcome, leaves
 from .._operation import Operation
-from .._records import Wire
+from .._records import Wire, replay_of
+from .._stores.steps import InlineSteps, ServerSteps, StaleLease
 from .branches import has_unread_exception
-from .call import Call, replay_of
+from .call import Call
 from .gate import Gate
 from .journal import Journal
 from .raised import Raised
 from .rules import StepRules
-from .store import InlineSteps, ServerSteps, StaleLease
 from .writer import Write, Writer
 
 _CAUGHT_STEPS_MAX = 100

@@ -8,8 +8,8 @@ from .._attempt.state import AttemptState
 from .._errors import JobSuspended, MillpondError, TaskInterrupted, TerminalError
 from .._operation import Operation
 from .._records import Wire
+from .._stores.steps import StaleLease
 from .call import current_task
-from .store import StaleLease
 
 T = TypeVar("T")
 

@@ -6,8 +6,8 @@ from collections import Counter, defaultdict
 from typing import Any
 
 from .._options import parse_duration
-from .._records import Wire
-from .call import Call, StepKey, key_of, replay_of
+from .._records import Wire, replay_of
+from .call import Call, StepKey, key_of
 
 
 class Journal:

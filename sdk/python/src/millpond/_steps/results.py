@@ -8,11 +8,10 @@ from typing import Any
 from .._batch import JobBatch
 from .._errors import MillpondError
 from .._handle import JobHandle
-from .._records import Wire
+from .._records import Wire, replay_of
 from .._wire.json import encode
 from .._wire.snapshot import Unsupported
 from .._wire.typed import Types
-from .call import replay_of
 from .gate import Gate
 from .rules import StepRules
 

@@ -17,6 +17,7 @@ from .._operation import Operation, Sleep
 from .._records import Wire
 from .._running import running
 from .._step_call import running_step
+from .._stores.steps import InlineSteps, ServerSteps, StaleLease
 from .branches import Activity, Branches
 from .call import Call, current_task
 from .emitter import Emitter
@@ -26,7 +27,6 @@ from .journal import Journal
 from .lanes import CHECK_INTERVAL, Lane, LoopLane
 from .logbook import Logbook
 from .rules import StepRules
-from .store import InlineSteps, ServerSteps, StaleLease
 from .suspension import Suspension
 from .writer import POLL_INTERVAL, Write, Writer
 

@@ -10,11 +10,11 @@ from .._errors import RetryAfterError, SnoozeError, chosen_outcome
 from .._integrations import tracing
 from .._operation import Operation, Shielded, Sleep
 from .._options import duration, given
-from .._records import Wire
+from .._records import Wire, replay_of
 from .._wire.stored_error import stored_error
 from .._wire.typed import result_types
 from .branches import has_outlived_gather
-from .call import Call, StepCall, replay_of
+from .call import Call, StepCall
 from .lanes import CHECK_INTERVAL, GRACE, Lane
 from .results import Results
 from .runner import Steps

@@ -9,12 +9,12 @@ from datetime import UTC, datetime
 from .._clock import now
 from .._errors import MillpondError, TerminalError, leaves
 from .._operation import Operation
+from .._stores.steps import InlineSteps, ServerSteps
 from .branches import Activity
 from .call import Call, Park, current_branch
 from .gate import Gate
 from .journal import Journal
 from .lanes import CHECK_INTERVAL, GRACE, Lane, LoopLane
-from .store import InlineSteps, ServerSteps
 from .timeouts import Timeouts
 from .writer import POLL_INTERVAL, Writer
 

@@ -16,13 +16,13 @@ from .._client import EventName
 from .._errors import CodecError, MillpondError, TerminalError
 from .._operation import Operation, arun, run
 from .._records import Wire
+from .._stores.steps import InlineSteps, ServerSteps
 from .arguments import ParsedArguments
 from .emitter import Emitter
 from .inferred.rules import InferredRules
 from .lanes import Lane
 from .logbook import Logbook
 from .runner import Steps
-from .store import InlineSteps, ServerSteps
 
 Postpone: TypeAlias = Callable[[AttemptState, str], Operation[Wire | None]]
 """Leaves a job to another worker, given the reason. Returns the fields of its release, or None after too long a wait."""

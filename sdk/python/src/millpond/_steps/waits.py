@@ -11,13 +11,13 @@ from typing import Any, TypeVar, cast
 from .._errors import MillpondError, SignalTimeoutError, TerminalError, delay_seconds, invalid_field
 from .._operation import Operation, Shielded
 from .._options import Duration, duration, parse_duration
-from .._records import Wire
+from .._records import Wire, replay_of
+from .._stores.steps import InlineSteps
 from .._wire.snapshot import Unsupported, restore, snapshot
 from .._wire.typed import load_as
-from .call import Call, replay_of
+from .call import Call
 from .lanes import Lane, LoopLane
 from .runner import Steps
-from .store import InlineSteps
 from .timeouts import scheduled_timeouts
 from .writer import Write
 

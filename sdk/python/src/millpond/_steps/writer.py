@@ -10,12 +10,12 @@ from typing import NamedTuple
 
 from .._errors import TerminalError
 from .._operation import Operation, Shielded, Sleep
-from .._records import Wire
+from .._records import Wire, replay_of
+from .._stores.steps import InlineSteps, OlderServer, ServerSteps
 from .._wire.json import encode
-from .call import Call, replay_of
+from .call import Call
 from .emitter import Emitter
 from .gate import Gate
-from .store import InlineSteps, OlderServer, ServerSteps
 
 POLL_INTERVAL = 0.005
 """Branches can be on any thread or loop, so they poll for each other."""

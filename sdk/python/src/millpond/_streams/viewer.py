@@ -10,7 +10,7 @@ from .._http.connection import RETRY_INTERVAL, is_outage, is_worker_outage, retr
 from .._operation import Operation, Sleep
 from .._options import given
 from .._records import Wire
-from .._steps.store import lacks_route
+from .._stores.steps import lacks_route
 from .polls import NextNews, poll
 
 _CURSOR = re.compile("[!-~]{1,1024}")

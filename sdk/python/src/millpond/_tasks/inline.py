@@ -17,7 +17,7 @@ from .._operation import Operation, Sleep
 from .._options import parse_duration
 from .._records import Wire, read_job
 from .._running import running
-from .._streams.memory import MemoryStream
+from .._stores.memory_stream import MemoryStream
 from .execution import Execution, settle_request
 from .inline_calls import advance_children, after_end
 from .registry import Registry

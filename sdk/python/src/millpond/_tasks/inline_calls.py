@@ -7,7 +7,7 @@ from .._handle import JobHandle
 from .._job_queue import JobQueue
 from .._operation import Operation
 from .._records import Wire
-from .._steps.store import InlineSteps
+from .._stores.steps import InlineSteps
 
 _ENDED = ("completed", "failed", "cancelled")
 

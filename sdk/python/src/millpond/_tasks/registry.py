@@ -19,10 +19,10 @@ from .._queue_task import QueueTask
 from .._records import Wire, read_job, task_name
 from .._send import PreparedJob
 from .._task import Task, default_name
+from .._task_rules import BATCH_RULES, DEFAULT_RULES, TaskRules
 from .._warnings import warn_once
 from .discovery import import_task_modules
 from .plan import Plan
-from .rules import BATCH_RULES, DEFAULT_RULES, TaskRules
 
 registries: "weakref.WeakValueDictionary[int, Registry]" = weakref.WeakValueDictionary()
 """Those of all applications in this process, oldest first."""

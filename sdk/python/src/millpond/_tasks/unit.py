@@ -4,30 +4,34 @@ import re
 from collections.abc import Callable, Mapping
 from copy import deepcopy
 from datetime import UTC, datetime
-from typing import Any, TypeVar, cast
+from typing import Any, Protocol, TypeVar, cast
 
-from .._app import Millpond
 from .._client import Client
 from .._errors import CallTimeoutError, MillpondError, SnoozeError
 from .._http.connection import Connection
 from .._middleware import OutgoingJob, outgoing_job
 from .._operation import Operation, arun, run
 from .._options import given, parse_duration
-from .._records import JobFailure, Wire, task_name
+from .._records import JobFailure, Wire, replay_of, task_name
 from .._send import PreparedJob, with_id
-from .._steps.call import replay_of
-from .._steps.store import InlineSteps
-from .._streams.memory import MemoryStream
+from .._stores.memory_stream import MemoryStream
+from .._stores.steps import InlineSteps
 from .._wire.json import copy_json
 from .._wire.names import new_id
 from .execution import Execution
 from .inline import RunHere
-from .registry import Runner
+from .registry import Registry, Runner
 from .unit_calls import child_stub
 
 R = TypeVar("R")
 
 _SEND = re.compile(r"/(?:jobQueues|queues|topics)/([^/]+):send|/jobs:(?:flow|publish)|/jobBatches(?:/[^/]+:add)?")
+
+
+class _Application(Protocol):
+    """A `Millpond`, whose module imports this folder."""
+
+    _registry: Registry
 
 
 class TestJob:
@@ -46,7 +50,7 @@ class TestJob:
 
     def __init__(
         self,
-        app: Millpond,
+        app: _Application,
         *,
         steps: Mapping[str, object] | None = None,
         signals: Mapping[str, object] | None = None,

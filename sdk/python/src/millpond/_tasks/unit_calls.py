@@ -8,8 +8,8 @@ from .._context import current_run
 from .._errors import MillpondError, invalid_field
 from .._queue_task import QueueTask
 from .._records import Wire, task_name
+from .._task_rules import DEFAULT_RULES
 from .registry import Registry, Runner, read_payload
-from .rules import DEFAULT_RULES
 
 
 def child_stub(registry: Registry, stubs: Mapping[str, object], step: Wire, index: int, job: Wire) -> Runner | None:

@@ -1,12 +1,13 @@
 """Checks the filters of destructive calls. An older server takes a null or empty one to match every job."""
 
+from typing import Any
+
 from .._errors import invalid_field
-from .._records import Wire
 
 _ADVICE = "omit a filter that should not apply"
 
 
-def check_filters(body: Wire, *filters: str) -> Wire:
+def check_filters(body: dict[str, Any], *filters: str) -> dict[str, Any]:
     """Returns `body`, unless it has one of the `filters` without a value."""
     for name in filters:
         if name not in body:

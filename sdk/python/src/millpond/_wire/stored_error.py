@@ -34,7 +34,7 @@ _SUMMARY_BYTES = 201
 _CAUSE_BYTES_MAX = 300
 _PACKAGE = re.escape(os.path.dirname(os.path.dirname(__file__)) + os.sep)
 # The frames between a task and the function of its step. A group indents those of its members.
-_STEP_FRAME = re.compile(rf'[ |]+File "{_PACKAGE}_(?:step|attempt|context|operation)')
+_STEP_FRAME = re.compile(rf'[ |]+File "{_PACKAGE}_(?:step|stores|attempt|context|operation)')
 
 
 class Redactor:
@@ -72,7 +72,8 @@ def stored_error(error: BaseException) -> dict[str, Any]:
         parts = list(traceback.TracebackException(type(error), error, frames).format())
     except Exception:  # noqa: BLE001 - an exception's own attributes can raise anything
         parts = traceback.format_tb(frames)
-    stored = innermost = _heading(error, _LENGTH_MAX)
+    stored = _heading(error, _LENGTH_MAX)
+    innermost = stored
     stored["stack"] = stored_stack([part for part in parts if not _STEP_FRAME.match(part)])
     for cause in _causes(error)[-_CAUSES_KEPT:]:
         innermost["cause"] = _heading(cause, _CAUSE_LENGTH_MAX)
@@ -89,7 +90,8 @@ def error_text(error: BaseException | str, size: int) -> str:
     """Describes an error in at most `size` bytes. Its stack is cut before its code and causes."""
     if isinstance(error, str):
         return _start(redact(error).strip(), size)
-    stored = cause = stored_error(error)
+    stored = stored_error(error)
+    cause = stored
     ending = _code_line(stored)
     while "cause" in cause:
         cause = cause["cause"]
@@ -119,7 +121,8 @@ def _causes(error: BaseException) -> list[BaseException]:
         cause = error.exceptions[0] if isinstance(error, BaseExceptionGroup) else error.__cause__
         if cause is None or id(cause) in chain:
             return list(chain.values())[1:]
-        chain[id(cause)] = error = cause
+        chain[id(cause)] = cause
+        error = cause
 
 
 def _code_line(stored: dict[str, Any]) -> str:

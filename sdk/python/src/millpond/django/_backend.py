@@ -34,7 +34,7 @@ from .._options import Duration, ScheduleOptions, given, schedule_fields
 from .._queue_setup import QUEUE_DEFAULTS
 from .._records import Job, Wire
 from .._send import PreparedJob, Sender
-from .._steps.store import InlineSteps
+from .._stores.steps import InlineSteps
 from .._warnings import warn_once
 from .._wire.names import check_id, new_id
 from .._wire.stored_error import stored_error

@@ -10,7 +10,7 @@ from typing import Any, TypeVar, Unpack, cast
 
 from .._errors import invalid_field
 from .._options import ServiceSettings, given, given_names, overridden, to_wire
-from .._tasks.rules import TaskOptions, TaskRules, take_rule_options
+from .._task_rules import TaskOptions, TaskRules, take_rule_options
 from ._api import Task, normalize_json, require_backport
 
 Function = TypeVar("Function", bound=Callable[..., object])

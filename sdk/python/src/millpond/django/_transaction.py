@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from .._sending.deferred import DeferredSend
+from .._deferred import DeferredSend
 
 
 @dataclass(frozen=True)

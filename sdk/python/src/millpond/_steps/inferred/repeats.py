@@ -14,8 +14,9 @@ from typing import Any, NamedTuple, NoReturn
 from uuid import UUID
 
 from ..._errors import TerminalError
+from ..._records import replay_of
 from ..._step_call import StepContext
-from ..call import Call, StepKey, replay_of
+from ..call import Call, StepKey
 from ..gate import Gate
 from ..journal import Journal
 from ..writer import Writer

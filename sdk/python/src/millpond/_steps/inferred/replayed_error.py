@@ -8,11 +8,10 @@ from contextlib import suppress
 from types import BuiltinFunctionType
 from typing import Any, cast
 
-from ..._records import Wire
+from ..._records import Wire, replay_of
 from ..._wire.error_attributes import attributes_of
 from ..._wire.snapshot import class_name, find_classes
 from ..._wire.stored_error import message_of
-from ..call import replay_of
 from .error_fields import FieldCodec
 
 _VALIDATION_ERROR = "pydantic_core._pydantic_core:ValidationError"

@@ -5,7 +5,7 @@ import threading
 from collections.abc import Callable
 from typing import Protocol, TypeAlias
 
-from .._operation import Operation, run
+from ._operation import Operation, run
 
 Send: TypeAlias = Callable[[object, bool], Operation[object]]
 """Takes the connection on which it writes the jobs, or None to post them, and whether a failure leads to a repeat."""

@@ -8,19 +8,19 @@ from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, TypeAlias
 
-from .._declarations import linked_queues
-from .._errors import MillpondError, invalid_field
-from .._http.attempt import AttemptRequests
-from .._http.connection import JOBS_PER_REQUEST
-from .._integrations import tracing
-from .._middleware import around_send
-from .._operation import Operation
-from .._records import BatchReport, SkippedJob, Wire
-from .._send import REQUEST_BYTES_MAX, PreparedJob, Sender, check_prepared, locate, outgoing, with_id
-from .._warnings import logger
-from .._wire.json import encode
-from .repeats import Repeats, for_older_server, with_digest
-from .sql import abort_transaction, require_transaction
+from ._declarations import linked_queues
+from ._errors import MillpondError, invalid_field
+from ._http.attempt import AttemptRequests
+from ._http.connection import JOBS_PER_REQUEST
+from ._integrations import tracing
+from ._middleware import around_send
+from ._operation import Operation
+from ._records import BatchReport, SkippedJob, Wire
+from ._send import REQUEST_BYTES_MAX, PreparedJob, Sender, check_prepared, locate, outgoing, with_id
+from ._sending.repeats import Repeats, for_older_server, with_digest
+from ._sending.sql import abort_transaction, require_transaction
+from ._warnings import logger
+from ._wire.json import encode
 
 Members: TypeAlias = Iterable[PreparedJob[Any]] | AsyncIterable[PreparedJob[Any]]
 

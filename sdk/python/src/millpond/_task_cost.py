@@ -8,10 +8,10 @@ from inspect import Signature, iscoroutinefunction
 from numbers import Real
 from typing import Any
 
-from .._errors import invalid_field
-from .._options import COST_MAX, check_cost, given
-from .._records import Wire
-from .._wire.typed import Types, signature_of
+from ._errors import invalid_field
+from ._options import COST_MAX, check_cost, given
+from ._records import Wire
+from ._wire.typed import Types, signature_of
 
 
 class TaskCost:

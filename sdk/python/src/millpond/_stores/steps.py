@@ -14,11 +14,10 @@ from .._http.attempt import AttemptRequests
 from .._http.connection import REQUEST_TIMEOUT, RETRY_INTERVAL, Connection
 from .._operation import Operation, Sleep
 from .._options import duration, parse_duration
-from .._records import Wire
+from .._records import Wire, replay_of
 from .._wire.names import new_id
-from .call import replay_of
-from .memory import MemoryJournal
 from .memory_calls import MemoryCalls
+from .memory_journal import MemoryJournal
 
 T = TypeVar("T")
 

@@ -2,12 +2,12 @@
 
 from contextlib import suppress
 
-from .._clock import now
-from .._errors import MillpondError
-from .._http.connection import Connection
-from .._operation import Operation
-from .._records import Wire, task_name
-from .._warnings import warn_once
+from ._clock import now
+from ._errors import MillpondError
+from ._http.connection import Connection
+from ._operation import Operation
+from ._records import Wire, task_name
+from ._warnings import warn_once
 
 _KEYS_MAX = 1000
 # Refusals can be frequent, so each task reads the job behind only some of them.

@@ -4,12 +4,12 @@ from collections.abc import Callable, Mapping, Sequence
 from types import FunctionType, MethodType
 from typing import Any, TypeAlias
 
-from .._codec import Coder
-from .._errors import CodecError, RetryAfterError, TaskTimeout, TerminalError, chosen_outcome, invalid_field
-from .._options import SendOptions, ServiceSettings
-from .._wire.json import encode
-from .._wire.typed import Types, signature_of
-from .cost import TaskCost
+from ._codec import Coder
+from ._errors import CodecError, RetryAfterError, TaskTimeout, TerminalError, chosen_outcome, invalid_field
+from ._options import SendOptions, ServiceSettings
+from ._task_cost import TaskCost
+from ._wire.json import encode
+from ._wire.typed import Types, signature_of
 
 ExceptionTypes: TypeAlias = type[BaseException] | Sequence[type[BaseException]]
 
