@@ -70,9 +70,12 @@ class _Pages:
     def _append(self, job: PreparedJob[Any]) -> list[PreparedJob[Any]] | None:
         """Returns the previous page if the job starts a new one."""
         check_prepared(job)
-        full, size = None, len(encode(job.fields))
+        full = None
+        size = len(encode(job.fields))
         if len(self._page) == JOBS_PER_REQUEST or self._size + size > REQUEST_BYTES_MAX:
-            full, self._page, self._size = self._page, [], 0
+            full = self._page
+            self._page = []
+            self._size = 0
         self._page.append(job)
         self._size += size
         return full

@@ -168,7 +168,8 @@ class TaskTimeout(TaskInterrupted):
 
 
 _repr = reprlib.Repr()
-_repr.maxstring = _repr.maxother = 100
+_repr.maxstring = 100
+_repr.maxother = 100
 _SECONDS_MAX = 100 * 365 * 86400
 
 

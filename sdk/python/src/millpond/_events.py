@@ -61,7 +61,8 @@ class Announcement:
     def run(self, loop: Loop = None) -> None:
         for listener in self._listeners:
             with self._isolated():
-                if inspect.iscoroutine(result := listener(self.event)):
+                result = listener(self.event)
+                if inspect.iscoroutine(result):
                     wait_for(result, loop)
 
     async def arun(self) -> None:

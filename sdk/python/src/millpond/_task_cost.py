@@ -57,7 +57,8 @@ class TaskCost:
         args, kwargs = self._types.arguments(payload["task"], payload["args"], payload["kwargs"], self._types.load)
         with suppress(TypeError):
             bound = self._types.bind(args, kwargs)
-            args, kwargs = list(bound.args), bound.kwargs
+            args = list(bound.args)
+            kwargs = bound.kwargs
             bound.apply_defaults()
             self._accepted.bind(*bound.args, **bound.kwargs)
             return list(bound.args), bound.kwargs

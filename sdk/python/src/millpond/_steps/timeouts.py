@@ -54,7 +54,8 @@ def scheduled_timeouts(loop: asyncio.AbstractEventLoop) -> dict[object, float]:
     """Returns each task's first expiry, also from inside other context managers. uvloop hides its timers."""
     expiries: dict[object, float] = {}
     for timer in getattr(loop, "_scheduled", ()):
-        if isinstance(owner := getattr(timer._callback, "__self__", None), asyncio.Timeout):
+        owner = getattr(timer._callback, "__self__", None)
+        if isinstance(owner, asyncio.Timeout):
             task = getattr(owner, "_task", None)
             expiries[task] = min(timer.when(), expiries.get(task, math.inf))
     return expiries

@@ -205,6 +205,9 @@ class InlineSteps:
         if not has_completed:
             self._journal.cancel_calls()
 
+    def set_suspended(self, attempt: int | None) -> None:
+        self.suspended_attempt = attempt
+
     def begin(self, attempt: int) -> None:
         self._attempt = attempt
         self._new_results = []

@@ -245,7 +245,8 @@ class Execution:
         caught = {"caught_failures": self._blame.caught} if self._blame.caught else {}
         fields: Wire = {"output": self._client.coder.encode_error(stored, attributes) | caught} | self._blame.fields
         is_retried = self._blame.is_refused_repeat or (self.rules.retries(error) and not self._blame.is_final)
-        if is_retried and isinstance(outcome := chosen_outcome(error), RetryAfterError):
+        outcome = chosen_outcome(error) if is_retried else None
+        if isinstance(outcome, RetryAfterError):
             fields["delay"] = duration(outcome.delay)
         self.settlement = Settlement("fail" if is_retried else "terminal", fields)
         if self.rules.logs_failures and not self.state.is_abandoned:

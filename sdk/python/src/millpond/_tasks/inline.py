@@ -100,7 +100,8 @@ def run_inline(registry: Registry, paths: Iterable[str]) -> Operation[None]:
         if not registry.can_run(job):
             task_logger().warning("%s cannot run inline: the application has no task or handler for it", describe(job))
         elif (steps := registry.client.inline_steps.get(job["id"])) and steps.suspended_attempt is not None:
-            count, steps.suspended_attempt = steps.suspended_attempt, None
+            count = steps.suspended_attempt
+            steps.set_suspended(None)
             yield from _resume(registry, job, count)
         elif (sender := running.get(None)) and sender.task == registry.task_of(job) and _is_delayed(job):
             task_logger().warning("%s does not run inline: a task that schedules itself would never end", describe(job))
@@ -112,7 +113,8 @@ def run_inline(registry: Registry, paths: Iterable[str]) -> Operation[None]:
 
 def _resume(registry: Registry, job: Wire, count: int) -> Operation[None]:
     """Continues a job that has got a signal or a child's outcome, and then runs those that were blocked by it."""
-    client, flow = registry.client, []
+    client = registry.client
+    flow = []
     if "flow_id" in job:
         flow = yield from client.connection.pages(f"/jobFlows/{job['flow_id']}", "jobs")
     yield from _run_attempts(registry, job, count, is_resumed=True)
@@ -152,7 +154,7 @@ def _run_attempts(registry: Registry, job: Wire, count: int, *, is_resumed: bool
         if steps and verb == "release":
             yield from advance_children(registry.client, job, steps)
         if steps and "wait_for" in fields and not steps.resumes_at_once(fields["wait_for"]):
-            steps.suspended_attempt = count
+            steps.set_suspended(count)
             return
         is_resumed = "wait_for" in fields
         if verb == "release":

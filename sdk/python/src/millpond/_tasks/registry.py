@@ -32,7 +32,9 @@ _numbers = itertools.count()
 def read_payload(data: object) -> tuple[str, list[Any], dict[str, Any]]:
     """Returns a job's task name and arguments."""
     if isinstance(data, dict):
-        name, args, kwargs = data.get("task"), data.get("args", []), data.get("kwargs", {})
+        name = data.get("task")
+        args = data.get("args", [])
+        kwargs = data.get("kwargs", {})
         if isinstance(name, str) and isinstance(args, list) and isinstance(kwargs, dict):
             return name, args, kwargs
     expected = '{"task": NAME, "args": [...], "kwargs": {...}}'
@@ -296,7 +298,8 @@ def _start(task: Task[..., Any, Any], args: list[Any], kwargs: dict[str, Any]) -
 
 
 def _is_same_definition(first: Any, second: Any) -> bool:
-    first, second = inspect.unwrap(first), inspect.unwrap(second)
+    first = inspect.unwrap(first)
+    second = inspect.unwrap(second)
     # Closures share their code, but not their behaviour.
     top_level = inspect.isfunction(first) and inspect.isfunction(second) and "<" not in first.__qualname__
     return bool(

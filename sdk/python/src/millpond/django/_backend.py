@@ -321,7 +321,8 @@ class MillpondBackend(BaseTaskBackend):
             with suppress(MillpondError):
                 job = dataclasses.replace(job, attempts=self.app.job_queue(job.queue).job(job.id).get().attempts)
         result = task_result(job, self.alias)
-        task, rules = result.task, rules_of(result.task, self.options)
+        task = result.task
+        rules = rules_of(task, self.options)
         signals.task_started.send(type(self), task_result=result)
         try:
             context = [TaskContext(task_result=result)] if task.takes_context else []
