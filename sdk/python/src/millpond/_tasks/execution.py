@@ -171,6 +171,9 @@ class Execution:
     async def arun(self) -> None:
         await arun(self._work(None))
 
+    def stop_between_steps(self) -> None:
+        self.state.stop_between_steps()
+
     def adopt_commit(self) -> None:
         """Notes that the task's own transaction has completed the job, however the task then ended."""
         self._warn_of_other_result()

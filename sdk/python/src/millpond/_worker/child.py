@@ -176,7 +176,7 @@ class Child:
                 self._send("contained", numbers, True)
             case ["stop"]:
                 for each in [*self._running.values()]:
-                    each.state.stop_between_steps()
+                    each.stop_between_steps()
             case ["event", number, None]:
                 self._end_event(number)
             case ["event", number, event]:
