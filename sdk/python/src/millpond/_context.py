@@ -2,12 +2,13 @@
 
 import logging
 from collections import UserDict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar, cast, overload
 
-from ._attempt.state import log_line
+from ._attempt.state import AttemptState, Report, log_line
 from ._batch import JobBatch, batch_of
 from ._calls.methods import CallMethods
+from ._client import Client
 from ._completion import complete
 from ._endings import read_failure
 from ._errors import CodecError, MillpondError, output_unavailable
@@ -17,6 +18,7 @@ from ._running import running
 from ._step_methods import StepMethods
 from ._steps.task_run import TaskRun
 from ._task import Task
+from ._task_rules import DEFAULT_RULES, TaskRules
 from ._wire.json import copy_report
 
 R = TypeVar("R")
@@ -49,9 +51,15 @@ class _IncompleteOutputs(UserDict[str, Any]):
 
 
 class JobContext(StepMethods, CallMethods):
-    def __init__(self, task_run: TaskRun) -> None:
-        attempt = task_run.attempt
-        job = attempt.job
+    def __init__(
+        self,
+        client: Client,
+        job: Wire,
+        report: Report,
+        rules: TaskRules = DEFAULT_RULES,
+        tasks: Mapping[str, Task[..., Any, Any]] | None = None,
+    ) -> None:
+        attempt = AttemptState(client, job, report, rules, tasks or {})
         self.id: str = job["id"]
         self.queue: str = job["queue"]
         self.retry_count: int = job["retry_count"]
@@ -62,11 +70,9 @@ class JobContext(StepMethods, CallMethods):
         """The task's name, or None for another payload."""
         self.data: Any = job["data"]
         """The payload, which for a task has `args` and `kwargs` as JSON."""
-        self.batch: JobBatch[Any] | None = (
-            batch_of(attempt.client, job, attempt.lacks_lease) if "batch_id" in job else None
-        )
+        self.batch: JobBatch[Any] | None = batch_of(client, job, attempt.lacks_lease) if "batch_id" in job else None
         """The batch of which the job is a member or the final job."""
-        self._run = task_run
+        self._run = TaskRun(attempt)
         self._attempt = attempt
         attempt.bind(self)
 
@@ -194,6 +200,10 @@ def current_job() -> JobContext:
         raise RuntimeError("current_job() works only in a task that a worker or a test server runs") from None
 
 
+def run_of(job: JobContext) -> TaskRun:
+    """Returns the SDK's side of a job's context."""
+    return job._run
+
+
 def current_run() -> TaskRun:
-    """Returns the SDK's side of `current_job()`."""
-    return current_job()._run
+    return run_of(current_job())

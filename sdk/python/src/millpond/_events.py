@@ -7,11 +7,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._client import EventName
-from ._context import JobContext, describe, task_logger
+from ._context import JobContext, describe, run_of, task_logger
 from ._integrations import sentry
 from ._operation import Loop, wait_for
 from ._records import Wire
-from ._steps.task_run import TaskRun
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,9 +48,10 @@ def event_after(verb: str, attempt: Wire, stored: Wire) -> EventName:
 class Announcement:
     """Calls the listeners of one event in order. An error in one is logged, and does not affect the others."""
 
-    def __init__(self, name: EventName, event: CompletedEvent | FailureEvent, task_run: TaskRun) -> None:
+    def __init__(self, name: EventName, event: CompletedEvent | FailureEvent) -> None:
         self.event = event
         self._name = name
+        task_run = run_of(event.job)
         self._attempt = task_run.attempt
         self._listeners = list(self._attempt.client.hooks.listeners[name])
         if on_stored := task_run.on_stored:

@@ -17,7 +17,7 @@ from .._options import parse_duration
 from .._records import Wire, task_name
 from .._running import RunningJob, jobs_with_codec, running
 from .._task import Task
-from .._task_rules import DEFAULT_RULES, TaskRules
+from .._task_rules import TaskRules
 from .._warnings import warn_once
 from .._wire.json import valid_text
 
@@ -38,17 +38,12 @@ class State(Enum):
 
 class AttemptState:
     def __init__(
-        self,
-        client: Client,
-        job: Wire,
-        report: Report,
-        rules: TaskRules = DEFAULT_RULES,
-        tasks: Mapping[str, Task[..., Any, Any]] | None = None,
+        self, client: Client, job: Wire, report: Report, rules: TaskRules, tasks: Mapping[str, Task[..., Any, Any]]
     ) -> None:
         self.client = client
         self.job = job
         self.rules = rules
-        self.tasks = tasks or {}
+        self.tasks = tasks
         self.id: str = job["id"]
         self.queue: str = job["queue"]
         self.retry_count: int = job["retry_count"]

@@ -39,6 +39,7 @@ class TaskRun:
     """Whether the failure task needs the parsed arguments, even if the job ends before it has stored a step."""
     on_stored: Callable[[EventName], None] | None = None
     """A listener for the event of this attempt alone."""
+    _postpone: Postpone | None = None
     _postponement: Wire | None = None
     _keeps_input = True
     _unsaved_input: Wire | None = None
@@ -47,11 +48,10 @@ class TaskRun:
     _local_steps: InlineSteps | None = None
     _stubs: Mapping[str, Callable[..., object]] = {}
 
-    def __init__(self, attempt: AttemptState, postpone: Postpone | None = None) -> None:
+    def __init__(self, attempt: AttemptState) -> None:
         self.attempt = attempt
         self.emitter = Emitter(attempt)
         self.logbook = Logbook(attempt.report)
-        self._postpone = postpone
 
     @property
     def retry_limit(self) -> int:
@@ -64,6 +64,9 @@ class TaskRun:
 
     def listen(self, on_stored: Callable[[EventName], None] | None) -> None:
         self.on_stored = on_stored
+
+    def postpone_with(self, postpone: Postpone) -> None:
+        self._postpone = postpone
 
     def isolate(self, steps: InlineSteps, stubs: Mapping[str, Callable[..., object]]) -> None:
         """For a unit test, keeps the steps in memory and replaces their functions by name."""

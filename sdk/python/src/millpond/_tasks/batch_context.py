@@ -3,16 +3,16 @@
 from collections.abc import Sequence
 from typing import Any
 
-from .._context import JobContext
-from .._steps.task_run import TaskRun
+from .._context import JobContext, run_of
 
 
 class BatchHandlerContext(JobContext):
     """It acts as the first job, but is cancelled only with the whole call."""
 
-    def __init__(self, task_run: TaskRun, members: Sequence[JobContext]) -> None:
+    def __init__(self, members: Sequence[JobContext]) -> None:
         self._members = tuple(members)
-        super().__init__(task_run)
+        first = run_of(members[0]).attempt
+        super().__init__(first.client, first.job, first.report, first.rules, first.tasks)
         self.batch = members[0].batch
 
     @property

@@ -13,7 +13,7 @@ from typing import Literal, NamedTuple, Self, TypeAlias
 from .._attempt.state import AttemptState, Report
 from .._client import EventName
 from .._clock import now
-from .._context import JobContext, describe, task_logger
+from .._context import JobContext, describe, run_of, task_logger
 from .._errors import (
     CodecError,
     Hold,
@@ -36,7 +36,7 @@ from .._records import Wire
 from .._running import running
 from .._sending.drivers import is_in_transaction
 from .._steps.failures import Blame
-from .._steps.task_run import Postpone, TaskRun
+from .._steps.task_run import TaskRun
 from .._warnings import warn_once
 from .._wire.error_attributes import public_attributes
 from .._wire.stored_error import stored_error
@@ -107,14 +107,7 @@ class _TaskCall:
 class Execution:
     _members: Sequence[Self] = ()
 
-    def __init__(
-        self,
-        registry: Registry,
-        job: Wire,
-        report: Report,
-        stub: Runner | None = None,
-        postpone: Postpone | None = None,
-    ) -> None:
+    def __init__(self, registry: Registry, job: Wire, report: Report, stub: Runner | None = None) -> None:
         self.settlement = RELEASE
         self.error: BaseException | None = None
         self.unknown_task: str | None = None
@@ -139,9 +132,7 @@ class Execution:
             # Fails again inside the attempt, where the error is traced, logged and stored like any other.
             runner = Runner(lambda job: registry.resolve(job).call(job))
         self._call, self.is_async, self.rules = runner
-        self.state = AttemptState(registry.client, job, report, self.rules, registry.senders)
-        self.task_run = TaskRun(self.state, postpone)
-        self.context = JobContext(self.task_run)
+        self._use(JobContext(registry.client, job, report, self.rules, registry.senders))
         if self._codec_error:
             self.task_run.refuse_input(self._codec_error)
         self._blame = Blame({})
@@ -158,11 +149,12 @@ class Execution:
     def stand_for(self, members: Sequence[Self]) -> None:
         """Makes this one call of a batch handler, which settles these attempts instead of its own."""
         self._members = members
-        handled = self._decoded_members or members
-        first = handled[0].state
-        self.state = AttemptState(first.client, first.job, first.report, first.rules, first.tasks)
-        self.task_run = TaskRun(self.state)
-        self.context = BatchHandlerContext(self.task_run, [member.context for member in handled])
+        self._use(BatchHandlerContext([member.context for member in self._decoded_members or members]))
+
+    def _use(self, context: JobContext) -> None:
+        self.context = context
+        self.task_run = run_of(context)
+        self.state = self.task_run.attempt
 
     def run(self, loop: Loop = None) -> None:
         """Runs the task in this thread. If it returns a coroutine, as a decorated one can, that runs on `loop`."""
@@ -183,8 +175,8 @@ class Execution:
 
     def announcement(self, name: EventName) -> Announcement:
         if self.error is None:
-            return Announcement(name, CompletedEvent(self.context, self._result, self._duration), self.task_run)
-        return Announcement(name, FailureEvent(self.context, self.error, self._duration), self.task_run)
+            return Announcement(name, CompletedEvent(self.context, self._result, self._duration))
+        return Announcement(name, FailureEvent(self.context, self.error, self._duration))
 
     def free(self) -> None:
         """Frees the task's variables, which its exception would keep until the next full garbage collection."""

@@ -10,7 +10,7 @@ from concurrent.futures import Future
 from contextlib import AsyncExitStack
 from typing import Any
 
-from .._attempt.state import AttemptState, Report, warn_of_lost_reports
+from .._attempt.state import Report, warn_of_lost_reports
 from .._clock import now
 from .._context import JobContext
 from .._errors import TaskInterrupted, TaskTimeout
@@ -19,7 +19,6 @@ from .._integrations import sentry
 from .._operation import run as run_operation
 from .._records import Wire
 from .._running import running
-from .._steps.task_run import TaskRun
 from .._tasks.execution import Execution, Settlement
 from .._tasks.registry import Registry
 from .._wire.stored_error import stored_stack
@@ -51,7 +50,8 @@ class _Attempt(Execution):
     """Whether it has completed its job in a transaction."""
 
     def __init__(self, number: int, registry: Registry, job: Wire, report: Report, postponer: Postponer) -> None:
-        super().__init__(registry, job, report, postpone=postponer.refused_input)
+        super().__init__(registry, job, report)
+        self.task_run.postpone_with(postponer.refused_input)
         self.interruptible = Interruptible()
         self.number = number
 
@@ -344,9 +344,8 @@ class Child:
         else:
             coder = self._registry.client.coder.lenient
             report = functools.partial(self._report, number, event["job"]["id"])
-            task_run = TaskRun(AttemptState(self._registry.client, coder.decode_job(event["job"]), report))
-            rebuilt = rebuild_event(JobContext(task_run), coder.decode_fields(event, "output"))
-            announcement = Announcement(event["name"], rebuilt, task_run)
+            job = JobContext(self._registry.client, coder.decode_job(event["job"]), report)
+            announcement = Announcement(event["name"], rebuild_event(job, coder.decode_fields(event, "output")))
         end = functools.partial(self._end_event, number)
         if announcement.is_async:
             self._on_loop(announcement.arun(), end)
