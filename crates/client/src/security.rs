@@ -71,6 +71,7 @@ impl Security {
                 return Err(refuse("one or more certificates in PEM"));
             }
         }
+        #[expect(deprecated, reason = "the only other provider, aws-lc, is a much larger C build")]
         let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let builder =
             builder.with_safe_default_protocol_versions().expect("the provider supports these versions");

@@ -157,6 +157,7 @@ impl Caller {
     #[must_use]
     pub fn new(settings: CallSettings) -> Self {
         let CallSettings { allowed, connect_timeout, drain_timeout, lookup, roots } = settings;
+        #[expect(deprecated, reason = "the only other provider, aws-lc, is a much larger C build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

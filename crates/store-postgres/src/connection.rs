@@ -19,7 +19,7 @@ mod keywords;
 mod parameters;
 mod psql;
 mod syntax;
-mod tls;
+pub(crate) mod tls;
 mod verifier;
 
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use rustls::crypto::ring::default_provider;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -53,7 +53,7 @@ impl TlsFiles {
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| {
             format!("tls-key is {}, expected an unencrypted private key in PEM", self.key.display())
         })?;
-        let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+        let builder = ServerConfig::builder_with_provider(Arc::new(crypto_provider()));
         let builder =
             builder.with_safe_default_protocol_versions().expect("the provider supports these versions");
         let mut config = builder.with_no_client_auth().with_single_cert(chain, key).map_err(|error| {
@@ -165,7 +165,7 @@ impl Trust {
     }
 
     pub(crate) fn client_config(&self) -> ClientConfig {
-        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()));
+        let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
         let builder =
             builder.with_safe_default_protocol_versions().expect("the provider supports these versions");
         builder.with_root_certificates(Arc::clone(&self.roots)).with_no_client_auth()
@@ -177,4 +177,9 @@ fn certificates(pem: &str, flag: &str, path: &Path) -> Result<Vec<CertificateDer
     let certificates = certificates.filter(|certificates| !certificates.is_empty());
     certificates
         .ok_or_else(|| format!("{flag} is {}, expected one or more certificates in PEM", path.display()))
+}
+
+#[expect(deprecated, reason = "the only other provider, aws-lc, is a much larger C build")]
+pub(super) fn crypto_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }

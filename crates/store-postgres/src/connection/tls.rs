@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use millpond_store::StoreError;
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -139,7 +138,7 @@ impl Tls {
 pub(super) fn connector(tls: Option<&Tls>) -> Result<MakeRustlsConnect, StoreError> {
     let Some(tls) = tls else {
         // The driver needs a connector even when it does not use it. This one trusts no server.
-        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()));
+        let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
         let builder = builder.with_safe_default_protocol_versions().map_err(cannot_set_up)?;
         let config = builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
         return Ok(MakeRustlsConnect::new(config));
@@ -179,7 +178,7 @@ impl Settings {
     }
 
     fn load(&self) -> Result<MakeRustlsConnect, StoreError> {
-        let provider = Arc::new(default_provider());
+        let provider = Arc::new(crypto_provider());
         let verifier = Verifier {
             authorities: self.roots.as_deref().map(|roots| self.authorities(roots, &provider)).transpose()?,
             checks_name: self.mode == Mode::VerifyFull,
@@ -320,6 +319,11 @@ fn unreadable(keyword: &str, file: &str, reason: impl Display) -> StoreError {
 
 fn cannot_set_up(error: rustls::Error) -> StoreError {
     invalid(&format!("TLS cannot be set up: {error}"))
+}
+
+#[expect(deprecated, reason = "the only other provider, aws-lc, is a much larger C build")]
+pub(crate) fn crypto_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }
 
 #[cfg(test)]

@@ -10,7 +10,6 @@ use millpond_store::{StoreError, StoreErrorKind};
 use ring::rand::SystemRandom;
 use ring::signature::Ed25519KeyPair;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::ring::sign::any_eddsa_type;
 use rustls::crypto::verify_tls13_signature_with_raw_key;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
@@ -21,6 +20,8 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, Serve
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor, TlsConnector};
+
+use crate::connection::tls::crypto_provider;
 
 /// A server's key pair. The private key never leaves the process.
 pub(super) struct Key {
@@ -37,7 +38,7 @@ impl Key {
         let signer = signer.map_err(|error| failed().with_source(error))?;
         let public = signer.public_key().ok_or_else(failed)?.to_vec();
         let certified = Arc::new(CertifiedKey::new(vec![CertificateDer::from(public.clone())], signer));
-        let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let mut config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_protocol_versions(&[&TLS13])
             .map_err(|error| failed().with_source(error))?
             .with_no_client_auth()
@@ -56,7 +57,7 @@ pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     public_key: Vec<u8>,
 ) -> io::Result<TlsStream<S>> {
-    let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let config = ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_protocol_versions(&[&TLS13])
         .map_err(io::Error::other)?
         .dangerous()
@@ -100,7 +101,7 @@ impl ServerCertVerifier for Pinned {
         _: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = default_provider().signature_verification_algorithms;
+        let algorithms = crypto_provider().signature_verification_algorithms;
         let key = SubjectPublicKeyInfoDer::from(self.0.as_slice());
         verify_tls13_signature_with_raw_key(message, &key, signature, &algorithms)
     }
