@@ -18,6 +18,8 @@ use crate::migrate::{LAYOUT, Schema};
 use crate::recovery::{WalFiles, make_names_durable, make_rollback_durable, make_wal_durable};
 use crate::row::known;
 
+const DUE: &str = "select name from environment where next_due <= ?1 order by next_due, name limit ?2";
+
 /// The catalogue's page cache size.
 const CACHE_KIB: u32 = 512;
 
@@ -153,12 +155,11 @@ impl Catalogue {
 
     /// Returns the environments that are due at or before `now`, earliest first.
     pub(crate) fn due(&self, now: i64, limit: usize) -> Result<Vec<String>, StoreError> {
-        let sql = "select name from environment where next_due <= ?1 order by next_due, name limit ?2";
         let connection = self.lock();
         let due = || {
             let limit = i64::try_from(limit).unwrap_or(i64::MAX);
             connection
-                .prepare_cached(sql)?
+                .prepare_cached(DUE)?
                 .query_map([now, limit], |row| row.get(0))?
                 .collect::<Result<Vec<String>, _>>()
         };
@@ -208,4 +209,16 @@ pub(crate) fn read_access_keys(connection: &Connection) -> Result<Vec<AccessKey>
         keys.collect::<Result<Vec<_>, _>>()
     };
     keys().map_err(before_commit("reading access keys"))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::migrate::Schema;
+    use crate::scan::tests::plan_in;
+
+    #[test]
+    fn due_environments_are_found_by_their_index() {
+        let plan = plan_in(Schema::Catalogue, super::DUE);
+        assert!(plan.starts_with("SEARCH environment USING") && plan.contains("environment_due"), "{plan}");
+    }
 }

@@ -199,8 +199,12 @@ pub(crate) mod tests {
     use crate::reader::progress_sql;
 
     pub(crate) fn plan(sql: &str) -> String {
+        plan_in(Schema::Environment, sql)
+    }
+
+    pub(crate) fn plan_in(schema: Schema, sql: &str) -> String {
         let connection = Connection::open_in_memory().expect("memory opens");
-        Schema::Environment.migrate(&connection, None).expect("the schema is valid");
+        schema.migrate(&connection, None).expect("the schema is valid");
         let mut statement = connection.prepare(&format!("explain query plan {sql}")).expect("it is valid");
         let steps = statement.raw_query().mapped(|row| row.get::<_, String>(3));
         steps.collect::<Result<Vec<_>, _>>().expect("steps are text").join("\n")

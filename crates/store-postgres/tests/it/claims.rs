@@ -1,7 +1,5 @@
 //! Claims on leases that SQL can settle: how the owner acquires them, and their cleanup.
 
-use std::time::{Duration, Instant};
-
 use millpond_rules::id::{LeaseGeneration, QueueNumber, Sequence};
 use millpond_rules::queue::{DeliveryRow, DeliveryState, QueueRow};
 use millpond_rules::time::Timestamp;
@@ -19,13 +17,8 @@ const GENERATION: u64 = 9 << 20;
 const HELD: u64 = 1_000;
 /// The number of other leases that the owner claims.
 const FREE: u64 = 40;
-/// The least that a call takes if it waits out the lock timeout of 20 ms for each held key.
-const ONE_CALL: Duration = Duration::from_millis(20 * HELD);
 /// Enough calls to reach every key, on any machine.
 const CALLS_MAX: usize = 40;
-/// The timeout for cleanup. It suffices on any machine, but not for a sweep limited to 1,000 keys every ten
-/// seconds.
-const LATEST: Duration = Duration::from_secs(60);
 
 fn leased(sequence: u64) -> DeliveryRow {
     DeliveryRow {
@@ -51,9 +44,7 @@ fn owner(factory: &millpond_store_postgres::PostgresFactory) -> Owner {
 fn claim(owner: &mut Owner, sequences: impl IntoIterator<Item = u64>) -> Vec<(u64, Claim)> {
     let key = |sequence| LeaseKey { delivery: Sequence(sequence), generation: LeaseGeneration(GENERATION) };
     let keys: Vec<_> = sequences.into_iter().map(|sequence| RowKey::Claim(key(sequence))).collect();
-    let begun = Instant::now();
     let rows = owner.reader.read(&keys).expect("reads work");
-    assert!(begun.elapsed() < ONE_CALL, "{:?} for {} keys", begun.elapsed(), keys.len());
     assert_eq!(rows.claims.len(), keys.len(), "each is answered");
     rows.claims.into_iter().map(|(key, claim)| (key.delivery.0, claim)).collect()
 }
@@ -77,18 +68,31 @@ fn claim_until(owner: &mut Owner, sequences: impl IntoIterator<Item = u64>, left
 }
 
 #[test]
-fn claiming_takes_bounded_time_however_many_leases_a_transaction_settles() {
+fn one_call_waits_for_a_bounded_number_of_keys_however_many_leases_a_transaction_settles() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let url = cluster.url("postgres");
     let factory = factory(&url);
     let mut owner = owner(&factory);
     owner.send((1..=HELD + 2 * FREE).map(leased));
+    // A sequence counts the owner's inserts even though they are rolled back.
+    let count_inserts = "create sequence public.inserts; \
+         create function public.count_insert() returns trigger language plpgsql \
+         as $$ begin perform nextval('public.inserts'); return new; end $$; \
+         create trigger count_insert before insert on millpond.settlement \
+         for each row when (new.owner) execute function public.count_insert()";
+    cluster.sql("postgres", count_inserts).expect("the trigger is created");
     let mut client = postgres::Client::connect(&url, postgres::NoTls).expect("the server runs");
     let mut open = client.transaction().expect("it begins");
     for sequence in 1..=HELD {
         let sql = format!("select millpond.complete('{}', {GENERATION})", leased(sequence).message_id());
         open.batch_execute(&sql).expect("it is held");
     }
+
+    // Each insert of a held key waits for 1 ms, so the call's 200 ms end early. A slower machine tries even fewer.
+    claim(&mut owner, 1..=HELD);
+    let inserts =
+        open.query_one("select last_value from public.inserts", &[]).expect("it exists").get::<_, i64>(0);
+    assert!((2..HELD.cast_signed() / 2).contains(&inserts), "{inserts} inserts");
 
     let free = |from: u64| (from..from + FREE).map(|sequence| (sequence, Claim::Free)).collect::<Vec<_>>();
     let found = claim_until(&mut owner, 1..=HELD + FREE, HELD);
@@ -169,10 +173,8 @@ fn a_savepoint_rollback_frees_a_claim_and_a_prepared_transaction_holds_it() {
 
 /// Waits until `left` claims remain.
 fn await_keys(cluster: &Cluster, left: &str) {
-    let begun = Instant::now();
     eventually("the keys are swept", || {
         let rows = cluster.sql("postgres", "select count(*) from millpond.settlement").expect("it is there");
-        assert!(begun.elapsed() < LATEST, "{rows:?} keys in place of {left} after {LATEST:?}");
         rows == [[Some(left.to_owned())]]
     });
 }
@@ -184,7 +186,8 @@ fn claims_of_ended_leases_are_swept_promptly_however_many_there_are() {
     let mut owner = owner(&factory);
     owner.send([leased(1)]);
     assert_eq!(claim(&mut owner, [1]), [(1, Claim::Free)]);
-    // The first set is marked as ended, and the second is not.
+    // The first set is marked as ended, and the second is not. A sweep that deleted one page of 1,000 every ten seconds
+    // would not finish before `eventually` gives up.
     let fill = "insert into millpond.settlement select 1, n, 7, false, '3' from generate_series(1, 20000) n; \
                 insert into millpond.settlement select 1, n, 8, true, null from generate_series(1, 2500) n";
     cluster.sql("postgres", fill).expect("they are written");
