@@ -295,26 +295,38 @@ impl From<JobCommand> for inner::Command {
         Self::Job(match own {
             JobCommand::Alert(own) => return Self::Alert(own),
             JobCommand::App(own) => return Self::App(own),
-            JobCommand::BlockedKeys(a, b, c) => inner::JobCommand::BlockedKeys(a, b, c),
+            JobCommand::BlockedKeys(queue, after, limit) => {
+                inner::JobCommand::BlockedKeys { queue, after, limit }
+            }
             JobCommand::Commit(own) => inner::JobCommand::Commit(own),
-            JobCommand::CreateQueue(a, b, c) => inner::JobCommand::CreateQueue(a, b, Box::new(c)),
-            JobCommand::DeleteSchedule(a, b) => inner::JobCommand::DeleteSchedule(a, b),
+            JobCommand::CreateQueue(queue, policy, settings) => {
+                inner::JobCommand::CreateQueue { queue, policy, settings: Box::new(settings) }
+            }
+            JobCommand::DeleteSchedule(queue, key) => inner::JobCommand::DeleteSchedule { queue, key },
             JobCommand::Evidence(own) => return Self::Evidence(own.into()),
             JobCommand::Fetch(a, b) => inner::JobCommand::Fetch(a, b),
             JobCommand::Find(a, b) => inner::JobCommand::Find(a, b),
             JobCommand::Flow(own) => inner::JobCommand::Flow(own),
             JobCommand::GetQueue(own) => inner::JobCommand::GetQueue(own),
-            JobCommand::ListQueues(a, b) => inner::JobCommand::ListQueues(a, b),
-            JobCommand::ListSchedules(a, b, c) => inner::JobCommand::ListSchedules(a, b, c),
-            JobCommand::Publish(a, b) => inner::JobCommand::Publish(a, b, None),
+            JobCommand::ListQueues(after, limit) => inner::JobCommand::ListQueues { after, limit },
+            JobCommand::ListSchedules(queue, after, limit) => {
+                inner::JobCommand::ListSchedules { queue, after, limit }
+            }
+            JobCommand::Publish(event, job) => inner::JobCommand::Publish { event, job, id_seed: None },
             JobCommand::Purge(a, b) => inner::JobCommand::Purge(a, b),
             JobCommand::PutSchedule(a, b) => inner::JobCommand::PutSchedule(a, b),
             JobCommand::Redrive(a, b) => inner::JobCommand::Redrive(a, b),
-            JobCommand::Related(a, b, c) => inner::JobCommand::Related(a, b, c, None),
-            JobCommand::Samples(a, b, c, d) => inner::JobCommand::Samples(a, b, c, d),
+            JobCommand::Related(queue, job, relation) => {
+                inner::JobCommand::Related { queue, job, relation, page: None }
+            }
+            JobCommand::Samples(queue, from, to, limit) => {
+                inner::JobCommand::Samples { queue, from, to, limit }
+            }
             JobCommand::Send(a, b) => inner::JobCommand::Send(a, b),
             JobCommand::Settle(a, b) => inner::JobCommand::Settle(a, b),
-            JobCommand::Subscribe(a, b, c) => inner::JobCommand::Subscribe(a, b, c),
+            JobCommand::Subscribe(queue, event, is_subscribed) => {
+                inner::JobCommand::Subscribe { queue, event, is_subscribed }
+            }
             JobCommand::Supervise(own) => inner::JobCommand::Supervise(own),
             JobCommand::Update(a, b) => inner::JobCommand::Update(a, b),
             JobCommand::UpdateQueue(a, b) => inner::JobCommand::UpdateQueue(a, Box::new(b)),

@@ -39,7 +39,8 @@ pub(crate) enum Stop {
     Yield,
 }
 
-pub(crate) type Step<T> = Result<T, Stop>;
+/// The result of a rule, which changes nothing if it stops.
+pub(crate) type RuleResult<T> = Result<T, Stop>;
 
 impl From<Rejection> for Stop {
     fn from(rejection: Rejection) -> Self {
@@ -66,7 +67,7 @@ impl Core {
         }
     }
 
-    fn run_command(&mut self, id: WaiterId, command: &Command, stamp: &Stamp) -> Step<Outcome> {
+    fn run_command(&mut self, id: WaiterId, command: &Command, stamp: &Stamp) -> RuleResult<Outcome> {
         let key = if let Command::Event(event) = command { event.idempotency() } else { None };
         match key {
             Some(key) => self.once(key, command, stamp),
@@ -74,7 +75,7 @@ impl Core {
         }
     }
 
-    fn dispatch(&mut self, id: WaiterId, command: &Command, stamp: &Stamp) -> Step<Outcome> {
+    fn dispatch(&mut self, id: WaiterId, command: &Command, stamp: &Stamp) -> RuleResult<Outcome> {
         if command.is_task() && !self.keeps_records {
             return Err(Rejection::Unsupported.into());
         }
@@ -144,14 +145,14 @@ impl Core {
         id: WaiterId,
         command: &Command,
         stamp: &Stamp,
-    ) -> Step<Outcome> {
+    ) -> RuleResult<Outcome> {
         let outer = std::mem::replace(&mut self.reach, reach.clone());
         let outcome = self.dispatch(id, command, stamp);
         self.reach = outer;
         outcome
     }
 
-    fn dispatch_event(&mut self, command: &EventCommand, stamp: &Stamp) -> Step<Outcome> {
+    fn dispatch_event(&mut self, command: &EventCommand, stamp: &Stamp) -> RuleResult<Outcome> {
         Ok(Outcome::Event(match command {
             EventCommand::DeleteSubscription(delete) => return self.delete_subscription(delete),
             EventCommand::GetSubscription(id) => self.get_subscription(id)?,

@@ -230,7 +230,9 @@ mod tests {
     use super::*;
 
     fn attempt(number: u32, error: &str) -> Attempt {
-        let (queue, outcome, at) = ("q".into(), AttemptOutcome::Failed, Timestamp::ZERO);
+        let queue = "q".into();
+        let outcome = AttemptOutcome::Failed;
+        let at = Timestamp::ZERO;
         Attempt {
             number,
             queue,
@@ -261,7 +263,8 @@ mod tests {
 
     #[test]
     fn a_loss_starts_a_new_count_once_the_last_is_no_longer_reported() {
-        let (mut row, start) = (EvidenceRow::default(), Timestamp::from_millis(1));
+        let mut row = EvidenceRow::default();
+        let start = Timestamp::from_millis(1);
         row.count_loss(LossKind::Expired, 2, start);
         row.count_loss(LossKind::Expired, 3, start.plus(RECENT));
         assert_eq!((row.losses[0].count, row.losses[0].first_at), (5, start));

@@ -44,7 +44,7 @@ pub use fetch::rate::RateLimit;
 pub use fetch::rate::named::{LimitRow, LimitSettings, LimitView};
 pub use fetch::rate::parking::aside::Aside;
 pub use flow::{FlowMember, FlowPlace, Members, OnParentFailure};
-pub use follow::successor::JobIdentity;
+pub use follow::replacement::JobIdentity;
 pub use follow::{FollowCursor, FollowedJob, JobEvent, JobNews, Position};
 pub use intake::edit::{EditAction, JobEdit, SkippedEdit};
 pub use journal::{

@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn an_implausible_jump_prolongs_retention_but_stalls_no_work() {
-        let (by, end) = (WAIT_JUMP_MAX + MINUTE, NOW.plus(2 * MINUTE));
+        let by = WAIT_JUMP_MAX + MINUTE;
+        let end = NOW.plus(2 * MINUTE);
         let jump = ClockJump::new(NOW.plus(MINUTE), by);
         assert_eq!((jump.end(NOW, 2 * MINUTE), jump.keep_until(end)), (end, end.plus(by)));
         assert_eq!(jump.keep_until(Timestamp::NEVER), Timestamp::NEVER);

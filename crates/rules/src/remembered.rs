@@ -75,7 +75,8 @@ impl SentIds {
     pub fn ids(&self) -> Vec<MessageId> {
         let first = self.first_sequence.0;
         if self.is_external() {
-            let (sent_at, sequence) = (self.sent_at, self.first_sequence);
+            let sent_at = self.sent_at;
+            let sequence = self.first_sequence;
             return vec![MessageId { sent_at, sequence, nonce: self.nonce_seed }];
         }
         let id = |sequence| MessageId {

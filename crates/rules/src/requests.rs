@@ -142,16 +142,16 @@ requests! { [Job]
     await_backlogs(queues: Vec<Box<str>>) -> () = JobCommand::AwaitBacklogs(queues), JobOutcome::Done => ();
     await_cancellation(batch: JobId) -> JobBatchView = JobCommand::AwaitCancellation(batch), JobOutcome::Batch(view, _) => *view;
     blocked_keys(queue: Box<str>, after: Option<Box<str>>, limit: usize) -> Vec<Box<str>> =
-        JobCommand::BlockedKeys(queue, after, limit), JobOutcome::Keys(keys) => keys;
+        JobCommand::BlockedKeys { queue, after, limit }, JobOutcome::Keys(keys) => keys;
     cancel_job_batch(batch: JobId) -> JobBatchView = JobCommand::CancelBatch(batch), JobOutcome::Batch(view, _) => *view;
     commit_jobs(steps: Vec<JobStep>) -> Vec<u64> = JobCommand::Commit(steps), JobOutcome::Committed(counts) => counts;
     create_job_batch(new: NewBatch, add: AddMembers) -> (JobBatchView, Vec<SentJob>) =
         JobCommand::CreateBatch(Box::new(new), Box::new(add)), JobOutcome::Batch(view, sent) => (*view, sent);
     create_job_queue(name: Box<str>, policy: Policy, change: JobQueueChange) -> JobQueueView =
-        JobCommand::CreateQueue(name, policy, Box::new(change)), JobOutcome::Queue(view) => *view;
+        JobCommand::CreateQueue { queue: name, policy, settings: Box::new(change) }, JobOutcome::Queue(view) => *view;
     declare_queues(declare: Declare) -> Vec<Declared> =
         JobCommand::Declare(Box::new(declare)), JobOutcome::Declared(results) => results;
-    delete_schedule(queue: Box<str>, key: Box<str>) -> () = JobCommand::DeleteSchedule(queue, key), JobOutcome::Done => ();
+    delete_schedule(queue: Box<str>, key: Box<str>) -> () = JobCommand::DeleteSchedule { queue, key }, JobOutcome::Done => ();
     fetch_jobs(queue: Box<str>, fetch: Fetch) -> (Vec<JobView>, Option<Span>) =
         JobCommand::Fetch(queue, fetch),
         JobOutcome::Fetched(jobs) => (jobs, None), JobOutcome::Limited(delay) => (Vec::new(), Some(delay));
@@ -163,34 +163,34 @@ requests! { [Job]
     get_job_batch(batch: JobId) -> JobBatchView = JobCommand::GetBatch(batch), JobOutcome::Batch(view, _) => *view;
     get_job_queue(name: Box<str>) -> JobQueueView = JobCommand::GetQueue(name), JobOutcome::Queue(view) => *view;
     group_waits(queue: Box<str>, groups: Vec<Box<str>>) -> Vec<Option<Duration>> =
-        JobCommand::GroupWaits(queue, groups), JobOutcome::Waits(waits) => waits;
+        JobCommand::GroupWaits { queue, groups }, JobOutcome::Waits(waits) => waits;
     close_breaker(queue: Box<str>, group: Option<Box<str>>) -> JobQueueView =
-        JobCommand::CloseBreaker(queue, group), JobOutcome::Queue(view) => *view;
+        JobCommand::CloseBreaker { queue, group }, JobOutcome::Queue(view) => *view;
     hold_job_queue(name: Box<str>, until: Option<StartTime>) -> JobQueueView =
-        JobCommand::Hold(name, until), JobOutcome::Queue(view) => *view;
+        JobCommand::Hold { queue: name, until }, JobOutcome::Queue(view) => *view;
     hold_job_group(queue: Box<str>, group: Box<str>, until: Option<StartTime>) -> JobQueueView =
-        JobCommand::HoldGroup(queue, group, until), JobOutcome::Queue(view) => *view;
+        JobCommand::HoldGroup { queue, group, until }, JobOutcome::Queue(view) => *view;
     hold_limit_of(queue: Box<str>, until: Option<StartTime>) -> JobQueueView =
-        JobCommand::HoldLimitOf(queue, until), JobOutcome::Queue(view) => *view;
+        JobCommand::HoldLimitOf { queue, until }, JobOutcome::Queue(view) => *view;
     hold_limit(name: Box<str>, group: Option<Box<str>>, until: Option<StartTime>) -> LimitView =
-        JobCommand::HoldLimit(name, group, until), JobOutcome::Limits(mut views) => views.pop()?;
+        JobCommand::HoldLimit { limit: name, group, until }, JobOutcome::Limits(mut views) => views.pop()?;
     put_limit(name: Box<str>, settings: LimitSettings) -> LimitView =
         JobCommand::PutLimit(name, settings), JobOutcome::Limits(mut views) => views.pop()?;
     get_limit(name: Box<str>) -> LimitView = JobCommand::GetLimit(name), JobOutcome::Limits(mut views) => views.pop()?;
     list_limits() -> Vec<LimitView> = JobCommand::ListLimits, JobOutcome::Limits(views) => views;
     delete_limit(name: Box<str>) -> () = JobCommand::DeleteLimit(name), JobOutcome::Done => ();
     list_job_batches(after: Option<JobId>, limit: usize) -> (Vec<JobBatchView>, Option<JobId>) =
-        JobCommand::ListBatches(after, limit), JobOutcome::Batches(views, next) => (views, next);
+        JobCommand::ListBatches { after, limit }, JobOutcome::Batches(views, next) => (views, next);
     list_job_groups(queue: Box<str>, after: Option<Box<str>>, limit: usize) -> Vec<(Box<str>, GroupCounts)> =
-        JobCommand::ListGroups(queue, after, limit), JobOutcome::Groups(groups) => groups;
+        JobCommand::ListGroups { queue, after, limit }, JobOutcome::Groups(groups) => groups;
     list_job_queues(after: Option<Box<str>>, limit: usize) -> Vec<JobQueueView> =
-        JobCommand::ListQueues(after, limit), JobOutcome::Queues(views) => views;
+        JobCommand::ListQueues { after, limit }, JobOutcome::Queues(views) => views;
     list_schedules(queue: Option<Box<str>>, after: Option<Box<str>>, limit: usize) -> Vec<Arc<ScheduleRow>> =
-        JobCommand::ListSchedules(queue, after, limit), JobOutcome::Schedules(rows) => rows;
+        JobCommand::ListSchedules { queue, after, limit }, JobOutcome::Schedules(rows) => rows;
     pause_schedule(queue: Box<str>, key: Box<str>, paused: bool) -> Arc<ScheduleRow> =
-        JobCommand::PauseSchedule(queue, key, paused), JobOutcome::Schedules(mut rows) => rows.pop()?;
+        JobCommand::PauseSchedule { queue, key, is_paused: paused }, JobOutcome::Schedules(mut rows) => rows.pop()?;
     publish_job(event: Box<str>, job: NewJob, seed: Option<JobId>) -> Vec<SentJob> =
-        JobCommand::Publish(event, Box::new(job), seed), JobOutcome::Sent(sent) => sent;
+        JobCommand::Publish { event, job: Box::new(job), id_seed: seed }, JobOutcome::Sent(sent) => sent;
     purge_jobs(queue: Box<str>, find: Find) -> (Vec<JobId>, Option<Sequence>) =
         JobCommand::Purge(queue, find), JobOutcome::Affected(ids, next) => (ids, next);
     put_schedule(queue: Box<str>, schedule: NewSchedule) -> Arc<ScheduleRow> =
@@ -198,19 +198,19 @@ requests! { [Job]
     redrive_jobs(queue: Box<str>, redrive: Redrive) -> Vec<Redriven> =
         JobCommand::Redrive(queue, redrive), JobOutcome::Redriven(results) => results;
     related_jobs(queue: Box<str>, job: JobId, relation: Relation, page: Option<OutputPage>) -> Members =
-        JobCommand::Related(queue, job, relation, page), JobOutcome::Members(members) => members;
+        JobCommand::Related { queue, job, relation, page }, JobOutcome::Members(members) => members;
     report_job(queue: Box<str>, report: NewReport) -> (Vec<JobId>, bool) =
         JobCommand::Report(queue, Box::new(report)),
         JobOutcome::Affected(ids, _) => (ids, false), JobOutcome::StreamFull(ids) => (ids, true);
     follow_jobs(jobs: Vec<FollowedJob>, wait: Span) -> Vec<(usize, JobNews)> =
-        JobCommand::Follow(jobs, wait), JobOutcome::Followed(news) => news;
+        JobCommand::Follow { jobs, wait }, JobOutcome::Followed(news) => news;
     samples(queue: Box<str>, from: Timestamp, to: Timestamp, limit: usize) -> Vec<Arc<Sample>> =
-        JobCommand::Samples(queue, from, to, limit), JobOutcome::Samples(samples) => samples;
+        JobCommand::Samples { queue, from, to, limit }, JobOutcome::Samples(samples) => samples;
     send_flow(jobs: Vec<FlowJob>) -> Vec<SentJob> = JobCommand::Flow(jobs), JobOutcome::Sent(sent) => sent;
     send_jobs(queue: Box<str>, jobs: Vec<NewJob>) -> Vec<SentJob> =
         JobCommand::Send(queue, jobs), JobOutcome::Sent(sent) => sent;
     send_jobs_after(queue: Box<str>, jobs: Vec<NewJob>, after: JobId) -> Vec<SentJob> =
-        JobCommand::SendAfter(queue, jobs, after), JobOutcome::Sent(sent) => sent;
+        JobCommand::SendAfter { queue, jobs, after }, JobOutcome::Sent(sent) => sent;
     settle_each_job(jobs: Vec<(Box<str>, JobId, JobAction)>) -> Vec<JobId> =
         JobCommand::SettleEach(jobs), JobOutcome::Affected(ids, _) => ids;
     settle_jobs(queue: Box<str>, settle: SettleJobs) -> Vec<JobId> =
@@ -221,7 +221,7 @@ requests! { [Job]
     signal_job(queue: Box<str>, signal: NewSignal) -> Signalled =
         JobCommand::Signal(queue, Box::new(signal)), JobOutcome::Signalled(outcome) => outcome;
     list_steps(queue: Box<str>, job: JobId, from: u32) -> Option<StepPage> =
-        JobCommand::Steps(queue, job, from), JobOutcome::Steps(page) => page;
+        JobCommand::Steps { queue, job, from }, JobOutcome::Steps(page) => page;
     store_steps(queue: Box<str>, steps: Vec<NewStep>) -> Vec<StepStored> =
         JobCommand::StoreSteps(queue, steps), JobOutcome::StepsStored(outcomes) => outcomes;
     call(queue: Box<str>, call: Arc<NewCall>) -> StepStored =
@@ -229,25 +229,25 @@ requests! { [Job]
     list_children(queue: Box<str>, query: ChildQuery) -> Option<ChildPage> =
         JobCommand::Children(queue, query), JobOutcome::Children(page) => page;
     linger_job(queue: Box<str>, job: JobId, linger: Span) -> Option<StepPage> =
-        JobCommand::Linger(queue, job, linger), JobOutcome::Steps(page) => page;
+        JobCommand::Linger { queue, job, linger }, JobOutcome::Steps(page) => page;
     wake_job(queue: Box<str>, job: JobId, name: Option<Box<str>>) -> Option<StepPage> =
-        JobCommand::Wake(queue, job, name), JobOutcome::Steps(page) => page;
+        JobCommand::Wake { queue, job, step: name }, JobOutcome::Steps(page) => page;
     subscribe_queue(queue: Box<str>, event: Box<str>, wanted: bool) -> JobQueueView =
-        JobCommand::Subscribe(queue, event, wanted), JobOutcome::Queue(view) => *view;
+        JobCommand::Subscribe { queue, event, is_subscribed: wanted }, JobOutcome::Queue(view) => *view;
     supervise(supervise: Supervise) -> () = JobCommand::Supervise(supervise), JobOutcome::Done => ();
     update_job_queue(name: Box<str>, change: JobQueueChange) -> JobQueueView =
         JobCommand::UpdateQueue(name, Box::new(change)), JobOutcome::Queue(view) => *view;
     update_jobs(queue: Box<str>, update: UpdateJobs) -> (Vec<JobId>, Vec<SentJob>) =
         JobCommand::Update(queue, Box::new(update)),
         JobOutcome::Affected(updated, _) => (updated, Vec::new()), JobOutcome::Sent(inserted) => (Vec::new(), inserted);
-    wait_for_job(queue: Box<str>, job: JobId, wait: Span) -> () = JobCommand::Wait(queue, job, wait), JobOutcome::Done => ();
+    wait_for_job(queue: Box<str>, job: JobId, wait: Span) -> () = JobCommand::Wait { queue, job, wait }, JobOutcome::Done => ();
 }
 
 requests! { [Worker]
     abandon_fetches(worker: WorkerId, numbers: Vec<u64>) -> u64 =
         WorkerCommand::Abandon(worker, numbers), WorkerOutcome::Abandoned(count) => count;
     list_workers(queue: Option<Box<str>>, after: Option<WorkerId>, limit: usize) -> Vec<WorkerView> =
-        WorkerCommand::List(queue, after, limit), WorkerOutcome::Workers(views) => views;
+        WorkerCommand::List { queue, after, limit }, WorkerOutcome::Workers(views) => views;
     watch(watch: Watch) -> (Vec<usize>, Vec<Cancellation>) = WorkerCommand::Watch(watch),
         WorkerOutcome::Ready(ready) => (ready, Vec::new()), WorkerOutcome::Cancelled(ready, jobs) => (ready, jobs);
 }

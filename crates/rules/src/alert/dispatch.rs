@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::alert::{AlertChange, AlertCommand, AlertKind, AlertOutcome, AlertRule, AlertSettings};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::outcome::Rejection;
 use crate::queue::Role;
 use crate::queue::create::check_range;
@@ -13,7 +13,11 @@ use crate::state::Core;
 use crate::topic::TriggersOf;
 
 impl Core {
-    pub(crate) fn dispatch_alert(&mut self, command: &AlertCommand, stamp: &Stamp) -> Step<AlertOutcome> {
+    pub(crate) fn dispatch_alert(
+        &mut self,
+        command: &AlertCommand,
+        stamp: &Stamp,
+    ) -> RuleResult<AlertOutcome> {
         let alerts = match command {
             AlertCommand::Abandon(dispatch, error) => {
                 self.abandon_delivery(dispatch, error);
@@ -45,7 +49,11 @@ impl Core {
         self.dispatch_due_alerts(stamp.now);
     }
 
-    pub(crate) fn configure_alerts(&mut self, change: &AlertChange, stamp: &Stamp) -> Step<AlertOutcome> {
+    pub(crate) fn configure_alerts(
+        &mut self,
+        change: &AlertChange,
+        stamp: &Stamp,
+    ) -> RuleResult<AlertOutcome> {
         let old = &self.alerts.settings;
         let mut new_rules = change.rules.iter().flatten().filter(|rule| !old.rules.contains(rule));
         new_rules.try_for_each(|rule| self.check_rule(rule))?;

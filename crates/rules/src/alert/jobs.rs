@@ -138,11 +138,13 @@ impl Core {
         let since = self.alerts.job_checks.unattended.remove(&number).unwrap_or(now);
         let queue = self.queues.get(&number)?;
         let limit = self.no_worker_limit(queue)?.duration();
-        let (name, counters) = (queue.row.name.clone(), queue.counters);
+        let name = queue.row.name.clone();
+        let counters = queue.counters;
         if self.is_paused(queue) || counters.ready + counters.leased == 0 {
             return None;
         }
-        let (soon, tomorrow) = (now.plus(WORKER_CHECK_INTERVAL), now.floor(DAY).plus(DAY));
+        let soon = now.plus(WORKER_CHECK_INTERVAL);
+        let tomorrow = now.floor(DAY).plus(DAY);
         if self.alerts.was_raised(AlertKind::WorkerMissing, &name, now) {
             return Some(tomorrow);
         }

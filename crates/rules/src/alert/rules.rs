@@ -17,7 +17,8 @@ impl Core {
     /// crashes neither count nor reset it.
     pub(crate) fn check_failures(&mut self, batch: &BatchView, stamp: &Stamp) {
         use BatchOutcome::{Error, Failed, Ok};
-        let (name, reason) = (&batch.queue, batch.row.reason.as_deref().unwrap_or("unknown"));
+        let name = &batch.queue;
+        let reason = batch.row.reason.as_deref().unwrap_or("unknown");
         let judged = self
             .app
             .batches_of(batch.row.queue)
@@ -62,7 +63,8 @@ impl Core {
         let readers: BTreeSet<_> = changed.into_iter().flat_map(|part| self.sampled_with(part)).collect();
         for reader in readers {
             let Some(queue) = self.queues.get(&reader).filter(|queue| !queue.row.deleted) else { continue };
-            let (counters, name) = (self.counters_of(queue), queue.row.name.clone());
+            let counters = self.counters_of(queue);
+            let name = queue.row.name.clone();
             let waiting = counters.ready + counters.delayed;
             for (subject, limit) in self.reached(reader, waiting, |rule| rule.backlog) {
                 self.raise(AlertKind::Backlog, &subject, stamp, || {

@@ -8,7 +8,7 @@ use crate::app::limits::{SHARED_APPS_MAX, SHARED_NAME_BYTES_MAX, VERSIONS_KEPT};
 use crate::app::plan::{Plan, check_declaration};
 use crate::app::version::AppKey;
 use crate::app::{Declaration, Deploy, VersionRow, VersionView};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::change::RowKey;
 use crate::id::QueueNumber;
 use crate::job::transaction::range_cache::RangeKey as _;
@@ -27,7 +27,7 @@ fn code_keys(version: u64) -> [JobKey; 2] {
 }
 
 impl Core {
-    pub(crate) fn deploy(&mut self, deploy: &Deploy, stamp: &Stamp) -> Step<VersionView> {
+    pub(crate) fn deploy(&mut self, deploy: &Deploy, stamp: &Stamp) -> RuleResult<VersionView> {
         check_declaration(&deploy.declaration)?;
         let app = self.app_of(deploy)?;
         let plan = self.plan_queues(app, &deploy.declaration)?;
@@ -84,7 +84,7 @@ impl Core {
         Ok(())
     }
 
-    pub(crate) fn roll_back(&mut self, number: u64, stamp: &Stamp) -> Step<VersionView> {
+    pub(crate) fn roll_back(&mut self, number: u64, stamp: &Stamp) -> RuleResult<VersionView> {
         let row = self.version(number)?;
         let plan = self.plan_queues(row.app(), &row.declaration)?;
         self.activate(row.app(), Some(number), plan, stamp);
@@ -112,7 +112,7 @@ impl Core {
         self.app.versions.keys().next_back().copied().max(self.app.row.last_version)
     }
 
-    fn version(&self, number: u64) -> Step<Arc<VersionRow>> {
+    fn version(&self, number: u64) -> RuleResult<Arc<VersionRow>> {
         self.app.versions.get(&number).cloned().ok_or(Stop::Rejected(Rejection::VersionNotFound(number)))
     }
 
@@ -125,8 +125,9 @@ impl Core {
         }
     }
 
-    pub(super) fn version_with_code(&self, number: u64) -> Step<VersionView> {
-        let (row, keys) = (self.version(number)?, code_keys(number));
+    pub(super) fn version_with_code(&self, number: u64) -> RuleResult<VersionView> {
+        let row = self.version(number)?;
+        let keys = code_keys(number);
         if keys.iter().any(|key| self.jobs.entries.get(key).is_none()) {
             let read = |key: JobKey| RowKey::Jobs(JobRange { until: key.successor(), from: key, limit: 1 });
             return Err(Stop::Needs(keys.map(read).into()));

@@ -4,7 +4,7 @@ use crate::app::limits::{DAILY_OPERATIONS, REASON_BYTES_MAX};
 use crate::app::status::Scope;
 use crate::app::version::AppKey;
 use crate::app::{AppCommand, AppOutcome, BatchRow, BatchView};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::command::WaiterId;
 use crate::outcome::Rejection;
 use crate::queue::create::check_range;
@@ -19,7 +19,7 @@ impl Core {
         id: WaiterId,
         command: &AppCommand,
         stamp: &Stamp,
-    ) -> Step<Option<AppOutcome>> {
+    ) -> RuleResult<Option<AppOutcome>> {
         Ok(Some(match command {
             AppCommand::Deploy(deploy) => AppOutcome::Versions(vec![self.deploy(deploy, stamp)?]),
             AppCommand::Get => self.app_status(Scope::Primary, stamp)?,

@@ -5,7 +5,7 @@
 
 use crate::app::state::Fate;
 use crate::app::{AppOutcome, BatchMessage, BatchOutcome, BatchRow, Consumer, LeaseBatch, LeasedBatch};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::command::WaiterId;
 use crate::id::{LeaseGeneration, QueueNumber};
 use crate::job::Span;
@@ -28,7 +28,7 @@ impl Core {
         id: WaiterId,
         lease: &LeaseBatch,
         stamp: &Stamp,
-    ) -> Step<Option<AppOutcome>> {
+    ) -> RuleResult<Option<AppOutcome>> {
         check_span("wait", Some(lease.wait), Span::ZERO, WAIT_MAX.into())?;
         let current = self.app.current_for(lease.version);
         if lease.version != current {

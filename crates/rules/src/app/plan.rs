@@ -44,8 +44,8 @@ impl Core {
             }
             plan.insert(name.clone(), spec);
         }
-        let (new, limit) =
-            (plan.keys().filter(|name| self.number_of(name).is_none()).count(), self.settings.queues);
+        let new = plan.keys().filter(|name| self.number_of(name).is_none()).count();
+        let limit = self.settings.queues;
         if new > 0 && self.names.len() + new > limit {
             return Err(Rejection::QueueLimit { what: "queues", limit });
         }
@@ -92,7 +92,8 @@ pub(super) fn check_declaration(declaration: &Declaration) -> Result<(), Rejecti
     check_range("queues", queues.len(), 0, QUEUES_MAX)?;
     check_range("producers", declaration.producers.len(), 0, QUEUES_MAX)?;
     queues.into_iter().try_for_each(check_name)?;
-    let (mut bindings, mut consumed) = (BTreeSet::new(), BTreeSet::new());
+    let mut bindings = BTreeSet::new();
+    let mut consumed = BTreeSet::new();
     for producer in &declaration.producers {
         if !bindings.insert(&producer.binding) {
             return Err(Rejection::out_of_range("producers.binding", &producer.binding, "each binding once"));

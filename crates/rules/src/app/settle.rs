@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::app::dispatch::clip;
 use crate::app::limits::{DELAY_MAX, ERROR_DELAY};
 use crate::app::{BatchOutcome, BatchRow, BatchView, SettleBatch};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::change::RowKey;
 use crate::id::Sequence;
 use crate::job::Span;
@@ -20,7 +20,7 @@ use crate::stamp::Stamp;
 use crate::state::Core;
 
 impl Core {
-    pub(crate) fn settle_batch(&mut self, settle: &SettleBatch, stamp: &Stamp) -> Step<BatchView> {
+    pub(crate) fn settle_batch(&mut self, settle: &SettleBatch, stamp: &Stamp) -> RuleResult<BatchView> {
         let key = (self.existing(&settle.queue)?, settle.batch);
         let stale = || Stop::Rejected(Rejection::BatchStale(settle.batch));
         let row = self.app.batches.get(&key).filter(|row| row.generation == settle.generation);
@@ -28,13 +28,15 @@ impl Core {
         if row.outcome.is_some() && (row.ended_at.is_some() || row.outcome == Some(settle.outcome)) {
             return if row.outcome == Some(settle.outcome) { Ok(self.batch_view(row)) } else { Err(stale()) };
         }
-        let (decided, leases) = (decisions(settle, row)?, self.leases_of(row)?);
+        let decided = decisions(settle, row)?;
+        let leases = self.leases_of(row)?;
         self.demand_expired_claims(leases.iter(), stamp.now)?;
         if leases.iter().any(|lease| self.held(lease, key.0, stamp.now).is_none()) {
             return Err(stale());
         }
         let holder = Holder { error: settle.reason.as_deref().map(Into::into), ..Holder::default() };
-        let (mut settlements, mut undecided) = (Vec::new(), Vec::new());
+        let mut settlements = Vec::new();
+        let mut undecided = Vec::new();
         for lease in leases {
             let action = decided.get(&lease.delivery).copied().or(default_action(settle.outcome));
             match action {

@@ -179,7 +179,8 @@ impl Core {
         }
         let is_operation = !stays || is_leased && !was_leased;
         if is_operation && new.is_some_and(|(queue, _)| self.is_declared(queue)) {
-            let (now, row) = (self.environment.stamp, &mut self.app.row);
+            let now = self.environment.stamp;
+            let row = &mut self.app.row;
             row.operations = row.operations_at(now) + 1;
             row.day = now.day();
             if !planted!(OperationsNotStored) {

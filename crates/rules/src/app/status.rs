@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::app::{AppOutcome, AppQueueView, AppView, AppWhy, Consumer, VersionRow};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::queue::state::QueueState;
 use crate::stamp::Stamp;
 use crate::state::Core;
@@ -22,7 +22,7 @@ pub(super) enum Scope {
 }
 
 impl Core {
-    pub(super) fn app_status(&mut self, scope: Scope, stamp: &Stamp) -> Step<AppOutcome> {
+    pub(super) fn app_status(&mut self, scope: Scope, stamp: &Stamp) -> RuleResult<AppOutcome> {
         let numbers: Vec<_> = self.queues_in(scope).map(QueueState::number).collect();
         self.await_ready_heads(&numbers)?;
         Ok(self.cached_app_status(scope, stamp))
@@ -92,7 +92,7 @@ impl Core {
         }
     }
 
-    pub(crate) fn list_batches(&self, queue: Option<&str>, limit: usize) -> Step<AppOutcome> {
+    pub(crate) fn list_batches(&self, queue: Option<&str>, limit: usize) -> RuleResult<AppOutcome> {
         let mut rows: Vec<_> = match queue {
             Some(name) => self.app.batches_of(self.existing(name)?).collect(),
             None => self.app.batches.values().collect(),

@@ -245,7 +245,8 @@ impl Core {
         if finished || !claimed || queue.row.role.is_log() {
             return;
         }
-        let (number, keep) = (row.queue, queue.row.spec.finished_retention);
+        let number = row.queue;
+        let keep = queue.row.spec.finished_retention;
         let dead_letter =
             DeadLetter { at: now, reason: DeadReason::Cancelled, queue: queue.row.name.clone() };
         let mut row = row.clone();

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::apply::{Needs, Step, Stop};
+use crate::apply::{Needs, RuleResult, Stop};
 use crate::change::RowKey;
 use crate::command::{Command, WaiterId};
 use crate::id::QueueNumber;
@@ -106,7 +106,7 @@ impl Core {
         self.tasks.wait_for(task, rows);
     }
 
-    fn run_task(&mut self, task: Task, stamp: &Stamp) -> Step<()> {
+    fn run_task(&mut self, task: Task, stamp: &Stamp) -> RuleResult<()> {
         match task {
             Task::Backlog(_) | Task::Cancel(_) | Task::CountGroups(_) | Task::Schedules
                 if self.space_exhausted =>
@@ -160,7 +160,7 @@ impl Core {
         calls.next().is_some_and(|(command, _)| command.batch_lease().is_some())
     }
 
-    fn run_call(&mut self, id: WaiterId, stamp: &Stamp) -> Step<()> {
+    fn run_call(&mut self, id: WaiterId, stamp: &Stamp) -> RuleResult<()> {
         let Some((command, _)) = self.tasks.calls.get(&id) else { return Ok(()) };
         let command = Arc::clone(command);
         match self.run_command(id, &command, stamp) {

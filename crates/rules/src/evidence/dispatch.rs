@@ -1,6 +1,6 @@
 //! Locates messages, reads their trails, and retries or deletes dead letters of any kind of queue.
 
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::change::RowKey;
 use crate::command::WaiterId;
 use crate::evidence::{Blocker, EvidenceCommand, EvidenceOutcome, Resolution, Trail, Whereabouts};
@@ -20,7 +20,7 @@ impl Core {
         call: WaiterId,
         command: &EvidenceCommand,
         stamp: &Stamp,
-    ) -> Step<EvidenceOutcome> {
+    ) -> RuleResult<EvidenceOutcome> {
         Ok(match command {
             EvidenceCommand::Demand(names) => EvidenceOutcome::Demand(self.demand_of(names, stamp)?),
             EvidenceCommand::Features => EvidenceOutcome::Features(self.features()),
@@ -60,8 +60,13 @@ impl Core {
     }
 
     /// Returns what became of a message, and the queue that holds it or else the one that was named.
-    fn find_whereabouts(&mut self, wanted: &MessageRef, stamp: &Stamp) -> Step<(QueueNumber, Whereabouts)> {
-        let (reader, message) = (self.existing_reader(&wanted.queue)?, wanted.message);
+    fn find_whereabouts(
+        &mut self,
+        wanted: &MessageRef,
+        stamp: &Stamp,
+    ) -> RuleResult<(QueueNumber, Whereabouts)> {
+        let reader = self.existing_reader(&wanted.queue)?;
+        let message = wanted.message;
         self.demand_messages(&[message])?;
         self.demand_progress(reader, &[message])?;
         // A moved message keeps its ID.
@@ -85,7 +90,7 @@ impl Core {
         Ok((reader, whereabouts))
     }
 
-    fn resolve(&mut self, rows: &[DeliveryRow], resolution: Resolution, stamp: &Stamp) -> Step<u64> {
+    fn resolve(&mut self, rows: &[DeliveryRow], resolution: Resolution, stamp: &Stamp) -> RuleResult<u64> {
         check_count("messages", rows.len())?;
         let keys: Vec<_> = rows.iter().map(|row| RowKey::Delivery(row.sequence)).collect();
         if keys.iter().any(|key| self.lacks(key)) {
@@ -118,16 +123,18 @@ impl Core {
 
 impl Transaction<'_> {
     /// Returns the job of a delivery that a client has seen. The embedding API passes deliveries without their jobs.
-    fn current_job(&mut self, seen: &DeliveryRow) -> Step<Option<Job>> {
+    fn current_job(&mut self, seen: &DeliveryRow) -> RuleResult<Option<Job>> {
         if !self.core.jobs.is_job_queue(seen.queue) {
             return Ok(None);
         }
         Ok(self.delivery(seen.sequence)?.and_then(|row| self.job_of(row)))
     }
 
-    fn trail(&mut self, row: &DeliveryRow) -> Step<Trail> {
-        let (attempts, job) = (self.history(row), self.current_job(row));
-        let (attempts, job) = (attempts?, job?);
+    fn trail(&mut self, row: &DeliveryRow) -> RuleResult<Trail> {
+        let attempts = self.history(row);
+        let job = self.current_job(row);
+        let attempts = attempts?;
+        let job = job?;
         let copy = job.as_ref().filter(|job| job.is_waiting_dead_letter());
         let origin = copy.map(|copy| self.origin(copy)).transpose()?;
         let redriven_as = job.as_ref().and_then(|job| job.row.redriven_as()).cloned().map(Box::new);
@@ -148,7 +155,7 @@ impl Transaction<'_> {
         })
     }
 
-    fn trail_with_blocker(&mut self, row: &DeliveryRow) -> Step<Trail> {
+    fn trail_with_blocker(&mut self, row: &DeliveryRow) -> RuleResult<Trail> {
         let trail = self.trail(row)?;
         let job = self.current_job(row)?;
         let signals = job.as_ref().map(|job| self.pending_signals(job)).transpose()?;
@@ -198,7 +205,7 @@ impl Transaction<'_> {
         Ok(Trail { blocker: blocker.map(Box::new), pending_signals, ..trail })
     }
 
-    fn resolve(&mut self, row: &DeliveryRow, resolution: Resolution) -> Step<bool> {
+    fn resolve(&mut self, row: &DeliveryRow, resolution: Resolution) -> RuleResult<bool> {
         let seen = DeliveryRow { job: None, listed: false, turn: None, ..row.clone() };
         let has_failed = |job: &Job| job.state() == JobState::Failed || job.is_waiting_dead_letter();
         let Some(job) = self.current_job(row)?.filter(|job| job.delivery == seen && has_failed(job)) else {

@@ -10,7 +10,9 @@ const CODE_WORDS: [&str; 6] = ["code", "errno", "error", "http", "signal", "stat
 #[must_use]
 pub fn error_group(summary: &str) -> String {
     let is_inner = |own: char| matches!(own, '-' | '_' | '.' | '@');
-    let (mut masked, mut rest, mut previous) = (String::new(), summary, "");
+    let mut masked = String::new();
+    let mut rest = summary;
+    let mut previous = "";
     while let Some(start) = rest.find(char::is_alphanumeric) {
         let (gap, tail) = rest.split_at(start);
         let end = tail.find(|own: char| !own.is_alphanumeric() && !is_inner(own)).unwrap_or(tail.len());
@@ -36,7 +38,8 @@ pub(crate) fn outage_group(output: &str) -> String {
 /// Removes what follows a mark up to the end of its word. JSON stays valid.
 fn without_words_after(mark: &str, text: &str) -> String {
     let ends_word = |own: char| own.is_whitespace() || matches!(own, '"' | '\\');
-    let (mut kept, mut rest) = (String::with_capacity(text.len()), text);
+    let mut kept = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once(mark) {
         kept.extend([before, mark]);
         rest = after.trim_start_matches(|own| !ends_word(own));

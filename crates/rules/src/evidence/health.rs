@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::urgency::{Findings, JobFindings};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::evidence::{
     Attention, Health, LOSS_REPORTED_FOR, LastFailure, LossKind, Overview, OverviewKind, OverviewQuery,
     RECENT, Rates,
@@ -26,7 +26,7 @@ const GROUPS_COST_MAX: usize = 420_000;
 pub(super) const FAILING_FROM: u64 = 3;
 
 impl Core {
-    pub(crate) fn health(&mut self, reader: QueueNumber, stamp: &Stamp) -> Step<Box<Health>> {
+    pub(crate) fn health(&mut self, reader: QueueNumber, stamp: &Stamp) -> RuleResult<Box<Health>> {
         let health = self.healths(&[reader], stamp)?.pop();
         Ok(Box::new(health.ok_or_else(|| Rejection::QueueNotFound { name: self.name_of(reader) })?))
     }
@@ -37,7 +37,7 @@ impl Core {
         query: &OverviewQuery,
         blocking: &BTreeMap<QueueNumber, JobId>,
         stamp: &Stamp,
-    ) -> Step<Overview> {
+    ) -> RuleResult<Overview> {
         check_count("page_size", query.limit)?;
         let mut findings = self.transact(stamp, |transaction| transaction.findings())?;
         findings.urgent.extend(blocking.keys().map(|queue| (*queue, Attention::Stalled)));
@@ -71,8 +71,10 @@ impl Core {
         findings: &Findings,
         stamp: &Stamp,
     ) -> (Vec<QueueNumber>, Overview) {
-        let (search, mut budget) = (query.search.to_ascii_lowercase(), GROUPS_COST_MAX);
-        let (mut overview, mut ranked) = (Overview::default(), Vec::new());
+        let search = query.search.to_ascii_lowercase();
+        let mut budget = GROUPS_COST_MAX;
+        let mut overview = Overview::default();
+        let mut ranked = Vec::new();
         let readers = || self.readers().filter(|queue| self.reach.contains(&queue.row.name));
         for queue in readers().take(EXAMINED_MAX) {
             let is_named = search.is_empty() || queue.row.name.to_ascii_lowercase().contains(&search);
@@ -86,7 +88,8 @@ impl Core {
             if !matches {
                 continue;
             }
-            let (counters, totals) = (self.counters_of(queue), &mut overview.totals);
+            let counters = self.counters_of(queue);
+            let totals = &mut overview.totals;
             let jobs = findings.jobs.get(&queue.number()).copied().unwrap_or_default();
             let attention: Vec<_> = self.attention(queue, &counters, jobs, stamp).collect();
             let urgent = self.urgency(queue, &counters, &attention, findings, stamp).next();
@@ -138,11 +141,12 @@ impl Core {
         Some((count, reports.find_map(|own| own.values().next_back())?.clone()))
     }
 
-    fn healths(&mut self, readers: &[QueueNumber], stamp: &Stamp) -> Step<Vec<Health>> {
+    fn healths(&mut self, readers: &[QueueNumber], stamp: &Stamp) -> RuleResult<Vec<Health>> {
         let rows = readers.iter().filter_map(|queue| self.jobs.queues.get(queue).cloned()).collect();
         let mut jobs = self.job_queue_views(rows, stamp)?.into_iter().peekable();
         let health = |number: &QueueNumber| {
-            let (queue, view) = (self.queues.get(number)?, self.view_of(*number, stamp)?);
+            let queue = self.queues.get(number)?;
+            let view = self.view_of(*number, stamp)?;
             let losses = self.evidence.get(number).into_iter().flat_map(|row| &row.losses);
             let jobs = jobs.next_if(|own| own.row.queue == *number);
             let found = jobs.as_ref().map(|own| JobFindings {

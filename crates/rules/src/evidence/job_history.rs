@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::evidence::summary::{CAUSE_LINE, CODE_LINE, headed, headline, is_code, summary};
 use crate::evidence::{
     Attempt, AttemptOutcome, ERROR_BYTES_MAX, SUMMARY_BYTES_MAX, extended, truncated, with_summary,
@@ -20,7 +20,7 @@ const CAUSES_KEPT: usize = 4;
 
 impl Transaction<'_> {
     /// Returns a delivery's history, including changes that wait for a read.
-    pub(crate) fn history(&mut self, row: &DeliveryRow) -> Step<Vec<Attempt>> {
+    pub(crate) fn history(&mut self, row: &DeliveryRow) -> RuleResult<Vec<Attempt>> {
         if !self.core.may_have_history(row) {
             return Ok(Vec::new());
         }
@@ -34,7 +34,7 @@ impl Transaction<'_> {
     }
 
     /// Records the end of an attempt. `job` must be as it was during the attempt.
-    pub(crate) fn record_attempt(&mut self, job: &Job, output: Option<&str>) -> Step<()> {
+    pub(crate) fn record_attempt(&mut self, job: &Job, output: Option<&str>) -> RuleResult<()> {
         if !self.core.jobs.statistics.enabled {
             return Ok(());
         }
@@ -57,7 +57,7 @@ impl Transaction<'_> {
 
     /// Copies the history of `job` to a new delivery of it, along with a failure count that marks it as
     /// having a history.
-    pub(crate) fn copy_history(&mut self, job: &Job, copy: &mut Job) -> Step<()> {
+    pub(crate) fn copy_history(&mut self, job: &Job, copy: &mut Job) -> RuleResult<()> {
         let attempts = self.history(&job.delivery)?;
         if !attempts.is_empty() {
             copy.delivery.failure_count = job.delivery.failure_count.max(1);

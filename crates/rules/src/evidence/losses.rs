@@ -143,8 +143,8 @@ impl Core {
                     |number| cursor.and_then(QueueState::cursor).is_some_and(|own| own.in_run(number));
                 let ahead = page.iter().rev().take_while(|(_, number, _)| *number > position);
                 let unread = ahead.filter(|(_, number, _)| !was_taken(*number)).map(|(.., message)| *message);
-                let (count, last) =
-                    (unread.clone().count(), unread.take(LOST_MESSAGES_KEPT).collect::<Vec<_>>());
+                let count = unread.clone().count();
+                let last = unread.take(LOST_MESSAGES_KEPT).collect::<Vec<_>>();
                 self.note_loss(group, LossKind::Expired, count as u64, &last);
             }
         }

@@ -25,7 +25,8 @@ pub(super) fn without_member_count(line: &str) -> &str {
 /// Returns the line that names the last Python exception in a text, which may lack the start of the traceback.
 #[must_use]
 pub fn python_exception(text: &str) -> Option<&str> {
-    let (mut exception, mut is_in_frames) = (None, false);
+    let mut exception = None;
+    let mut is_in_frames = false;
     for line in text.lines().map(|line| line.strip_prefix(GROUP_MARGIN).unwrap_or(line)) {
         if line.starts_with("  File \"") {
             is_in_frames = true;
@@ -46,7 +47,8 @@ pub(super) fn python_cause(error: &str) -> Option<&str> {
     if before_header(first).is_none() && without_member_count(first) == first {
         return None;
     }
-    let (mut exception, mut is_in_frames) = (None, false);
+    let mut exception = None;
+    let mut is_in_frames = false;
     for line in error.rsplit(AFTER_CONTEXT).next()?.lines() {
         let rule = line.trim_start();
         let line = rule.strip_prefix("| ").unwrap_or(line);

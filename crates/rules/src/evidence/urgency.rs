@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::health::FAILING_FROM;
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::evidence::{Attention, LossKind, Rates};
 use crate::id::QueueNumber;
 use crate::job::limits::SAMPLE_INTERVAL;
@@ -61,7 +61,8 @@ impl Core {
         findings: &Findings,
         stamp: &Stamp,
     ) -> impl Iterator<Item = Attention> {
-        let (number, has) = (queue.number(), |reason| attention.contains(&reason));
+        let number = queue.number();
+        let has = |reason| attention.contains(&reason);
         let is_abandoned = counters.leased > 0
             && self.missing_worker(self.jobs.holders.in_queue(number), stamp.now).is_some();
         let mut losses = self.evidence.get(&number).into_iter().flat_map(|row| &row.losses);
@@ -114,8 +115,8 @@ impl Core {
                 }
             };
         let totals = self.throughput(queue);
-        let (completed, failed) =
-            (totals.completed.saturating_sub(completed), totals.failed.saturating_sub(failed));
+        let completed = totals.completed.saturating_sub(completed);
+        let failed = totals.failed.saturating_sub(failed);
         // A change is sampled within one interval, so nothing has happened between an older sample and this.
         let period = stamp.now.since(since).clamp(SAMPLE_INTERVAL, WINDOW + SAMPLE_INTERVAL);
         let attempts = self.jobs.statistics.failed_attempts.get(&queue.number()).into_iter().flatten();
@@ -136,7 +137,7 @@ impl Rates {
 
 impl Transaction<'_> {
     /// Returns the samples of a queue's trend, newest first.
-    pub(super) fn recent_samples(&mut self, queue: QueueNumber) -> Step<Vec<Arc<Sample>>> {
+    pub(super) fn recent_samples(&mut self, queue: QueueNumber) -> RuleResult<Vec<Arc<Sample>>> {
         let prefix = JobKey::new(queue, "sample", "");
         let samples = self.scan(Included(&prefix), &prefix.end(), TREND_SAMPLES)?;
         let sample = |(_, value)| if let JobValue::Sample(sample) = value { Some(sample) } else { None };
@@ -144,8 +145,9 @@ impl Transaction<'_> {
     }
 
     /// Finds the queues with a high failure rate, a blocked key, or stuck or redriven jobs.
-    pub(super) fn findings(&mut self) -> Step<Findings> {
-        let (core, stamp) = (self.core, self.stamp);
+    pub(super) fn findings(&mut self) -> RuleResult<Findings> {
+        let core = self.core;
+        let stamp = self.stamp;
         let failed = core.readers().filter(|queue| core.has_just_failed(queue.number(), stamp));
         let failing = self.each(failed.take(SUSPECTS_MAX), |transaction, queue| {
             let is_failing =
@@ -163,7 +165,8 @@ impl Transaction<'_> {
         let job_queues = core.jobs.queues.keys().filter_map(|number| core.queues.get(number));
         let suspects = job_queues.filter(|queue| queue.counters.dead + queue.counters.delayed > 0);
         let jobs = self.each(suspects.take(JOB_QUEUES_MAX), |transaction, queue| {
-            let (number, redriven) = (queue.number(), transaction.count_redriven(queue.number()));
+            let number = queue.number();
+            let redriven = transaction.count_redriven(queue.number());
             let waiting = transaction.count_waiting(number);
             let is_stuck = queue.counters.delayed > 0 && transaction.first_stuck(number)?.is_some();
             Ok((number, JobFindings { is_stuck, redriven: redriven?, waiting: waiting? }))

@@ -22,7 +22,7 @@ pub use self::intake::ExternalBatch;
 pub use self::row::{BatchPlace, JobBatchRow, JobBatchState, MemberCounts, Verdict};
 use super::settle::end::End;
 use super::transaction::{Job, Tally, Transaction};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::QueueNumber;
 use crate::job::{JobId, JobKey, JobOutcome, JobState, JobValue, OnParentFailure};
 use crate::outcome::Rejection;
@@ -53,7 +53,7 @@ impl Job {
 }
 
 impl Transaction<'_> {
-    pub(super) fn batch(&mut self, id: JobId) -> Step<Option<Arc<JobBatchRow>>> {
+    pub(super) fn batch(&mut self, id: JobId) -> RuleResult<Option<Arc<JobBatchRow>>> {
         if let Some(row) = self.writes.batches.get(&id) {
             return Ok(Some(Arc::clone(row)));
         }
@@ -65,25 +65,25 @@ impl Transaction<'_> {
     }
 
     /// Returns the batch of a final job.
-    pub(super) fn batch_before(&mut self, job: &Job) -> Step<Option<Arc<JobBatchRow>>> {
+    pub(super) fn batch_before(&mut self, job: &Job) -> RuleResult<Option<Arc<JobBatchRow>>> {
         job.final_of().map_or(Ok(None), |id| self.batch(id))
     }
 
     /// Returns a batch to change. [`Self::write_batches`] stores it.
-    fn edit_batch(&mut self, id: JobId) -> Step<Option<&mut JobBatchRow>> {
+    fn edit_batch(&mut self, id: JobId) -> RuleResult<Option<&mut JobBatchRow>> {
         let Some(stored) = self.batch(id)? else { return Ok(None) };
         let row = Arc::make_mut(self.writes.batches.entry(id).or_insert(stored));
         row.changed_at = self.now;
         Ok(Some(row))
     }
 
-    fn final_job(&mut self, batch: &JobBatchRow) -> Step<Option<Job>> {
+    fn final_job(&mut self, batch: &JobBatchRow) -> RuleResult<Option<Job>> {
         let (queue, id) = batch.final_job;
         self.core.jobs.queues.get(&queue).map_or(Ok(None), |queue| self.load_stored(queue, id))
     }
 
     /// Notes that a batch has a job in a queue, so that the queue's deletion finds the batch.
-    fn enter_queue(&mut self, id: JobId, queue: QueueNumber) -> Step<()> {
+    fn enter_queue(&mut self, id: JobId, queue: QueueNumber) -> RuleResult<()> {
         if let Some(row) = self.edit_batch(id)?.filter(|row| !row.pending.contains_key(&queue)) {
             row.pending.insert(queue, 0);
             self.put(JobKey::batch(queue, id), Some(JobValue::Edge(QueueNumber::NONE, id)));
@@ -92,16 +92,18 @@ impl Transaction<'_> {
     }
 
     /// Updates a job's batch when `old` becomes `new`.
-    pub(super) fn recount_batch(&mut self, old: Option<&Job>, new: Option<&Job>) -> Step<()> {
+    pub(super) fn recount_batch(&mut self, old: Option<&Job>, new: Option<&Job>) -> RuleResult<()> {
         let Some((job, place)) = old.or(new).and_then(|job| Some((job, job.row.batch_place()?))) else {
             return Ok(());
         };
-        let (id, queue) = (place.batch(), job.queue.queue);
+        let id = place.batch();
+        let queue = job.queue.queue;
         if old.is_none() {
             self.enter_queue(id, queue)?;
         }
         let counted_as = |job: Option<&Job>| job?.member_of().and(Some(job?.state().max(JobState::Active)));
-        let (from, to) = (counted_as(old), counted_as(new));
+        let from = counted_as(old);
+        let to = counted_as(new);
         // A member that is deleted after it has finished stays in the counts.
         let is_counted_alike = from == to || new.is_none() && from > Some(JobState::Active);
         let is_requeued = job.state() > JobState::Active && new.is_some_and(Job::is_blocked);
@@ -127,7 +129,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    fn delete_batch(&mut self, id: JobId) -> Step<()> {
+    fn delete_batch(&mut self, id: JobId) -> RuleResult<()> {
         let Some(row) = self.batch(id)? else { return Ok(()) };
         self.writes.batches.remove(&id);
         if row.skipped > 0 {
@@ -141,7 +143,7 @@ impl Transaction<'_> {
     }
 
     /// Stores the batches that have changed, and lets their final jobs follow.
-    pub(super) fn write_batches(&mut self) -> Step<()> {
+    pub(super) fn write_batches(&mut self) -> RuleResult<()> {
         let changed = std::mem::take(&mut self.writes.batches);
         let write = |transaction: &mut Self, (id, mut row): (JobId, Arc<JobBatchRow>)| {
             let verdict = transaction.verdict_on(&row)?;
@@ -152,7 +154,7 @@ impl Transaction<'_> {
         self.each(changed, write).map(drop)
     }
 
-    fn verdict_on(&mut self, batch: &JobBatchRow) -> Step<Verdict> {
+    fn verdict_on(&mut self, batch: &JobBatchRow) -> RuleResult<Verdict> {
         let verdict = batch.next_verdict();
         let releases = verdict == Verdict::Released && batch.verdict != verdict;
         let has_stopped = |job: Job| matches!(job.state(), JobState::Cancelled | JobState::Failed);
@@ -163,7 +165,7 @@ impl Transaction<'_> {
         })
     }
 
-    fn follow_verdict(&mut self, batch: &JobBatchRow) -> Step<()> {
+    fn follow_verdict(&mut self, batch: &JobBatchRow) -> RuleResult<()> {
         let Some(job) = self.final_job(batch)?.filter(|job| job.state() != JobState::Completed) else {
             return Ok(());
         };
@@ -185,7 +187,7 @@ impl Transaction<'_> {
     }
 
     /// Prepares a draft to take the place of `job`, which may be a dead letter, if that is in a batch.
-    pub(super) fn inherit_batch(&mut self, job: &Job, heir: &mut Job) -> Step<()> {
+    pub(super) fn inherit_batch(&mut self, job: &Job, heir: &mut Job) -> RuleResult<()> {
         let Some(place) = job.row.batch.as_deref() else { return Ok(()) };
         let Some(batch) = self.batch(place.batch())? else { return Ok(()) };
         heir.edit().batch.clone_from(&job.row.batch);
@@ -197,7 +199,7 @@ impl Transaction<'_> {
     }
 
     /// Takes a job out of its batch, now that its heir is stored. Returns the job as it then is.
-    pub(super) fn leave_batch(&mut self, job: &Job) -> Step<Job> {
+    pub(super) fn leave_batch(&mut self, job: &Job) -> RuleResult<Job> {
         let mut left = job.clone();
         let Some(place) = job.row.batch.as_deref() else { return Ok(left) };
         // The failed member of which this is the dead letter has been deleted, but is still counted.
@@ -215,7 +217,7 @@ impl Transaction<'_> {
         &mut self,
         queue: QueueNumber,
         page: &[(JobKey, JobValue)],
-    ) -> Step<()> {
+    ) -> RuleResult<()> {
         let batches = page.iter().filter_map(|(_, value)| match value {
             JobValue::Edge(QueueNumber::NONE, id) => Some(*id),
             _ => None,
@@ -229,21 +231,21 @@ impl Transaction<'_> {
     }
 
     /// Returns the last time at which the batch of a final job was making progress.
-    pub(super) fn batch_active_at(&mut self, job: &Job) -> Step<Option<Timestamp>> {
+    pub(super) fn batch_active_at(&mut self, job: &Job) -> RuleResult<Option<Timestamp>> {
         Ok(self
             .batch_before(job)?
             .map(|row| if row.counts().pending > 0 { self.now } else { row.changed_at }))
     }
 
     /// Returns whether a final job waits for a batch to which jobs are probably still being added.
-    pub(super) fn is_batch_filling(&mut self, job: &Job) -> Step<bool> {
+    pub(super) fn is_batch_filling(&mut self, job: &Job) -> RuleResult<bool> {
         Ok(self
             .batch_before(job)?
             .is_some_and(|row| row.verdict == Verdict::Idle && self.now.since(row.changed_at) < IDLE_MAX))
     }
 
     /// Returns when the batch of a finished job was created, if it still needs that job.
-    pub(super) fn needed_by_batch_since(&mut self, job: &Job) -> Step<Option<Timestamp>> {
+    pub(super) fn needed_by_batch_since(&mut self, job: &Job) -> RuleResult<Option<Timestamp>> {
         let Some(batch) = job.row.batch_place().map_or(Ok(None), |place| self.batch(place.batch()))? else {
             return Ok(None);
         };
@@ -258,23 +260,24 @@ impl Transaction<'_> {
     }
 
     /// Returns `None` if the final job's queue has just been deleted.
-    fn batch_view(&mut self, row: Arc<JobBatchRow>) -> Step<Option<JobBatchView>> {
-        let (job, queue) = (self.final_job(&row)?, self.core.name_of(row.final_job.0));
+    fn batch_view(&mut self, row: Arc<JobBatchRow>) -> RuleResult<Option<JobBatchView>> {
+        let job = self.final_job(&row)?;
+        let queue = self.core.name_of(row.final_job.0);
         Ok(job.map(|job| JobBatchView { row, queue, final_state: job.state() }))
     }
 
-    pub(super) fn get_batch(&mut self, id: JobId) -> Step<JobBatchView> {
+    pub(super) fn get_batch(&mut self, id: JobId) -> RuleResult<JobBatchView> {
         let view = self.batch(id)?.map_or(Ok(None), |row| self.batch_view(row))?;
         let view = view.ok_or(Rejection::JobBatchNotFound(id))?;
         self.core.check_reach(view.row.pending.keys().copied())?;
         Ok(view)
     }
 
-    pub(super) fn show_batch(&mut self, id: JobId) -> Step<JobOutcome> {
+    pub(super) fn show_batch(&mut self, id: JobId) -> RuleResult<JobOutcome> {
         Ok(JobOutcome::Batch(Box::new(self.get_batch(id)?), Vec::new()))
     }
 
-    pub(super) fn list_batches(&mut self, after: Option<JobId>, limit: usize) -> Step<JobOutcome> {
+    pub(super) fn list_batches(&mut self, after: Option<JobId>, limit: usize) -> RuleResult<JobOutcome> {
         let prefix = JobKey::new(QueueNumber::NONE, "batch", "");
         let after = after.map(|id| JobKey::batch(QueueNumber::NONE, id));
         let found =

@@ -16,7 +16,7 @@ pub(in crate::job) use probes::ProbedScopes;
 pub use row::Breakers;
 pub(crate) use streak::{Failure, Streak};
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::{MessageId, QueueNumber};
 use crate::job::limits::NAME_BYTES_MAX;
 use crate::job::request::check::{check_span, check_text};
@@ -100,7 +100,7 @@ impl Core {
         name: &str,
         group: Option<&str>,
         stamp: &Stamp,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         let mut row = JobQueueRow::clone(self.job_queue(name)?);
         check_text("group_id", group, NAME_BYTES_MAX)?;
         row.breakers.close(group);
@@ -135,7 +135,7 @@ impl Core {
 
     /// Counts a failure in a queue that has no breaker.
     pub(in crate::job) fn note_unguarded(&mut self, queue: QueueNumber, failure: &Failure) {
-        let completed = self.queues.get(&queue).map_or(0, |own| own.counters.total_acked);
+        let completed = self.queues.get(&queue).map_or(0, |state| state.counters.total_acked);
         let streak = self.jobs.unguarded.entry(queue).or_default();
         if streak.round != completed {
             *streak = Streak::new(None, completed);

@@ -17,7 +17,7 @@ use super::due::DAMAGED;
 use super::transaction::{Job, Transaction};
 use super::{JobAction, JobKey, JobState};
 use crate::alert::AlertKind;
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::id::Sequence;
 use crate::outcome::Rejection;
 use crate::planted;
@@ -71,7 +71,11 @@ impl Transaction<'_> {
     }
 
     /// Runs a read of a job. That leaves the job alone, unless it may be its worker's.
-    pub(crate) fn inspect<T>(&mut self, job: &Job, read: impl FnOnce(&mut Self) -> Step<T>) -> Step<T> {
+    pub(crate) fn inspect<T>(
+        &mut self,
+        job: &Job,
+        read: impl FnOnce(&mut Self) -> RuleResult<T>,
+    ) -> RuleResult<T> {
         let result = read(self);
         if job.state() != JobState::Active || self.core.is_server_paused() {
             self.damaged_journals.clear();
@@ -95,13 +99,13 @@ impl Transaction<'_> {
     }
 
     /// Returns a job's output for the response. If that is damaged, this copy of the job gets an `output_error`.
-    pub(super) fn output_of(&mut self, job: &mut Job) -> Step<Option<Arc<str>>> {
+    pub(super) fn output_of(&mut self, job: &mut Job) -> RuleResult<Option<Arc<str>>> {
         self.charge.returned += job.row.output_bytes;
         self.output_to_copy(job)
     }
 
     /// As [`Self::output_of`], for one that is only written again.
-    pub(super) fn output_to_copy(&mut self, job: &mut Job) -> Step<Option<Arc<str>>> {
+    pub(super) fn output_to_copy(&mut self, job: &mut Job) -> RuleResult<Option<Arc<str>>> {
         let output = self.text_to_copy(&job.entry("output"), job.row.output_bytes)?;
         if output.is_none() && job.row.output_bytes > 0 {
             job.edit().output_error = Some(OUTPUT_DAMAGED.into());
@@ -110,7 +114,7 @@ impl Transaction<'_> {
     }
 
     /// As [`Self::output_of`], for the output of the job of which this is a dead letter or a notification.
-    pub(super) fn source_output_of(&mut self, job: &mut Job) -> Step<Option<Arc<str>>> {
+    pub(super) fn source_output_of(&mut self, job: &mut Job) -> RuleResult<Option<Arc<str>>> {
         let bytes = job.row.source.as_ref().map_or(0, |source| source.output_bytes);
         if bytes == 0 {
             return Ok(None);
@@ -125,7 +129,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the job if it has failed it.
-    fn fail_if_damaged(&mut self, journal: JournalName) -> Step<Option<Job>> {
+    fn fail_if_damaged(&mut self, journal: JournalName) -> RuleResult<Option<Job>> {
         let job = self.delivery(journal.delivery)?.and_then(|row| self.job_of(row));
         let Some(job) = job.filter(|job| job.journal_name() == journal) else { return Ok(None) };
         Ok(self.transition(&job, JobAction::FailTerminal, Some(DAMAGED))?.then_some(job))
@@ -141,7 +145,7 @@ impl Core {
     }
 
     /// Fails some of the jobs that have a damaged journal. One that cannot fail now is noted again by its next run.
-    pub(crate) fn fail_damaged_journals(&mut self, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn fail_damaged_journals(&mut self, stamp: &Stamp) -> RuleResult<()> {
         let noted = self.jobs.damaged_journals.clone();
         let results = self.maintain(stamp, |transaction| {
             transaction.each_that_fits(noted.iter().copied(), Transaction::fail_if_damaged)
@@ -151,7 +155,8 @@ impl Core {
         }
         for job in results.into_iter().flatten() {
             self.jobs.quarantined += 1;
-            let (id, name) = (job.row.id, self.name_of(job.queue.queue));
+            let id = job.row.id;
+            let name = self.name_of(job.queue.queue);
             let message =
                 || format!("A stored step of job {id} in {name} is damaged, so the job has failed.");
             self.raise(AlertKind::QueueFailed, &name, stamp, message);

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::settle::end::End;
 use super::transaction::{Job, Tally, Transaction};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::change::LeaseKey;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::limits::{HELD_WITHOUT_SPACE, RERUNS_MAX};
@@ -28,7 +28,7 @@ impl Core {
         self.settings.due_per_batch.clamp(1, STEP_JOBS)
     }
 
-    pub(crate) fn run_due_jobs(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn run_due_jobs(&mut self, number: QueueNumber, stamp: &Stamp) -> RuleResult<()> {
         let Some(queue) = self.queues.get(&number) else { return Ok(()) };
         let most = self.step_jobs();
         let is_due = |key: &&DueKey| key.due_at <= self.elapsed_to(stamp.now);
@@ -46,7 +46,7 @@ impl Core {
     }
 
     /// Deletes the jobs that the expiry sweep found, and lets the sweep continue.
-    pub(crate) fn expire_jobs(&mut self, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn expire_jobs(&mut self, stamp: &Stamp) -> RuleResult<()> {
         let sequences = self.jobs.expiring.clone();
         let done = self
             .maintain(stamp, |transaction| transaction.each_that_fits(sequences, Transaction::expire))?
@@ -59,7 +59,7 @@ impl Core {
         Ok(())
     }
 
-    pub(crate) fn undo_job_leases(&mut self, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn undo_job_leases(&mut self, stamp: &Stamp) -> RuleResult<()> {
         let leases = self.jobs.undoing.clone();
         self.maintain(stamp, |transaction| {
             transaction.each(leases, |transaction, lease| transaction.undo(&lease))
@@ -69,7 +69,7 @@ impl Core {
     }
 
     /// Fails the jobs among the first leases, and returns the number of those leases.
-    pub(crate) fn fail_damaged_jobs(&mut self, leases: Vec<LeaseRef>, stamp: &Stamp) -> Step<usize> {
+    pub(crate) fn fail_damaged_jobs(&mut self, leases: Vec<LeaseRef>, stamp: &Stamp) -> RuleResult<usize> {
         let fail =
             |transaction: &mut Transaction<'_>, lease: LeaseRef| match transaction.job_of_lease(&lease)? {
                 Some(job) => transaction.end(&job, End::Failed(Some(DAMAGED))),
@@ -80,7 +80,7 @@ impl Core {
 
     /// Deletes a page of a deleted queue's entries, and updates the batches, calls and children that they name. The core's
     /// own sweep deletes its deliveries.
-    pub(crate) fn sweep_job_entries(&mut self, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn sweep_job_entries(&mut self, stamp: &Stamp) -> RuleResult<()> {
         let Some(&queue) = self.jobs.deleted_queues.first() else { return Ok(()) };
         let is_swept = self.maintain(stamp, |transaction| {
             let (page, is_last) = transaction.first_entries(&JobKey::queue(queue))?;
@@ -104,8 +104,9 @@ impl Transaction<'_> {
         &mut self,
         queue: QueueNumber,
         orders: &Range<Sequence>,
-    ) -> Step<(Vec<JobRef>, Sequence)> {
-        let (from, most) = (IndexKey::order(queue, orders.start), self.core.step_jobs());
+    ) -> RuleResult<(Vec<JobRef>, Sequence)> {
+        let from = IndexKey::order(queue, orders.start);
+        let most = self.core.step_jobs();
         let found = self.scan(Included(&from), &from.end(), most)?;
         let jobs: Vec<_> =
             found.iter().filter_map(|(_, value)| value.job()).filter(|job| job.order < orders.end).collect();
@@ -114,8 +115,9 @@ impl Transaction<'_> {
     }
 
     /// Returns the first entries with a prefix, which can be of any size, and whether they are all.
-    pub(super) fn first_entries(&mut self, prefix: &JobKey) -> Step<(Vec<(JobKey, JobValue)>, bool)> {
-        let (end, most) = (prefix.end(), self.core.step_jobs());
+    pub(super) fn first_entries(&mut self, prefix: &JobKey) -> RuleResult<(Vec<(JobKey, JobValue)>, bool)> {
+        let end = prefix.end();
+        let most = self.core.step_jobs();
         let mut page: Vec<(JobKey, JobValue)> = Vec::new();
         while page.len() < most && !self.is_full() {
             let from = page.last().map_or(Included(prefix), |(key, _)| Excluded(key));
@@ -125,7 +127,7 @@ impl Transaction<'_> {
         Ok((page, false))
     }
 
-    fn handle_due(&mut self, sequence: Sequence) -> Step<()> {
+    fn handle_due(&mut self, sequence: Sequence) -> RuleResult<()> {
         let Some(delivery) = self.delivery(sequence)? else { return Ok(()) };
         let Some(job) = self.job_of(delivery.clone()) else { return self.adopt(delivery) };
         if job.state() == JobState::Active {
@@ -145,9 +147,10 @@ impl Transaction<'_> {
     }
 
     /// Turns a plain message into a job with its queue's settings.
-    fn adopt(&mut self, delivery: DeliveryRow) -> Step<()> {
+    fn adopt(&mut self, delivery: DeliveryRow) -> RuleResult<()> {
         let Some(queue) = self.core.jobs.queues.get(&delivery.queue) else { return Ok(()) };
-        let (visible_at, expires_at) = (delivery.order_at, delivery.expires_at);
+        let visible_at = delivery.order_at;
+        let expires_at = delivery.expires_at;
         let mut job = self.blank(queue, delivery);
         let task = self.take_task_of_message(&job)?;
         job.configure_as(task, job.delivery.priority != 0);
@@ -164,7 +167,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    fn end_expired_lease(&mut self, job: &Job) -> Step<()> {
+    fn end_expired_lease(&mut self, job: &Job) -> RuleResult<()> {
         // Before the claim, which would keep the worker from settling the job from SQL.
         if let Some(extended) = self.with_grace(job) {
             return self.replace(job, &extended);
@@ -200,7 +203,7 @@ impl Transaction<'_> {
         self.fail(job, Some(if timed_out { TIMED_OUT } else { HEARTBEAT_MISSED })).map(drop)
     }
 
-    fn expire(&mut self, sequence: Sequence) -> Step<()> {
+    fn expire(&mut self, sequence: Sequence) -> RuleResult<()> {
         let now = self.now;
         let has_expired = |row: &DeliveryRow| row.state != DeliveryState::Leased && row.expires_at <= now;
         // A plain message is adopted first, and expires as a job.
@@ -221,7 +224,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the job that a lease holds.
-    pub(super) fn job_of_lease(&mut self, lease: &LeaseRef) -> Step<Option<Job>> {
+    pub(super) fn job_of_lease(&mut self, lease: &LeaseRef) -> RuleResult<Option<Job>> {
         let is_held = |row: &DeliveryRow| {
             row.state == DeliveryState::Leased
                 && (row.message_id(), row.lease_generation) == (lease.message, lease.generation)
@@ -229,7 +232,7 @@ impl Transaction<'_> {
         Ok(self.delivery(lease.delivery)?.filter(is_held).and_then(|row| self.job_of(row)))
     }
 
-    fn undo(&mut self, lease: &LeaseRef) -> Step<()> {
+    fn undo(&mut self, lease: &LeaseRef) -> RuleResult<()> {
         // A heartbeat shows that the lease did reach a worker.
         let job = self.job_of_lease(lease)?.filter(|job| job.delivery.hold != Hold::Extended);
         let Some(job) = job else { return Ok(()) };

@@ -17,7 +17,7 @@ pub use self::failure::OnParentFailure;
 pub use self::members::{FlowMember, FlowPlace, Members};
 use super::request::check::{check_bytes, check_count};
 use super::transaction::{Job, Payload, Transaction};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::evidence::Blocker;
 use crate::id::QueueNumber;
 use crate::job::limits::{DEPENDENCIES_MAX, NAME_BYTES_MAX};
@@ -50,7 +50,8 @@ impl Core {
             jobs.get(*position).is_some_and(|job| job.parents.iter().all(done))
         };
         while let Some(&first) = waiting.first() {
-            let free: Vec<usize> = waiting.iter().copied().filter(|own| is_free(own, &waiting)).collect();
+            let free: Vec<usize> =
+                waiting.iter().copied().filter(|position| is_free(position, &waiting)).collect();
             if free.is_empty() {
                 let value = format!("a cycle at or before job {first}");
                 return Err(Rejection::out_of_range(
@@ -80,7 +81,7 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn send_flow(&mut self, jobs: &[FlowJob]) -> Step<JobOutcome> {
+    pub(crate) fn send_flow(&mut self, jobs: &[FlowJob]) -> RuleResult<JobOutcome> {
         if jobs.iter().any(|flow| flow.job.send_id.is_some()) && jobs.iter().any(|flow| flow.job.id.is_none())
         {
             let limit = "an ID for each job, because send_id is set";
@@ -108,7 +109,7 @@ impl Transaction<'_> {
     }
 
     /// Stores the jobs that do not conflict, and their dependencies if none does.
-    pub(super) fn admit_flow(&mut self, jobs: &[FlowJob]) -> Step<Vec<Drafted>> {
+    pub(super) fn admit_flow(&mut self, jobs: &[FlowJob]) -> RuleResult<Vec<Drafted>> {
         let queues = self.core.check_flow(jobs)?;
         let parents: BTreeSet<usize> = jobs.iter().flat_map(|job| job.parents.iter().copied()).collect();
         let id = JobId::generate(self.stamp, self.allocate_sequence());
@@ -146,7 +147,11 @@ impl Transaction<'_> {
         }
     }
 
-    fn edges(&mut self, own: (QueueNumber, JobId), relation: Relation) -> Step<Vec<(QueueNumber, JobId)>> {
+    fn edges(
+        &mut self,
+        own: (QueueNumber, JobId),
+        relation: Relation,
+    ) -> RuleResult<Vec<(QueueNumber, JobId)>> {
         self.first_edges(own, relation, usize::MAX)
     }
 
@@ -155,20 +160,20 @@ impl Transaction<'_> {
         own: (QueueNumber, JobId),
         relation: Relation,
         limit: usize,
-    ) -> Step<Vec<(QueueNumber, JobId)>> {
+    ) -> RuleResult<Vec<(QueueNumber, JobId)>> {
         let prefix = JobKey::edges(own.0, own.1, relation);
         let other = |(_, value)| if let JobValue::Edge(queue, id) = value { Some((queue, id)) } else { None };
         Ok(self.scan(Included(&prefix), &prefix.end(), limit)?.into_iter().filter_map(other).collect())
     }
 
     /// Returns the parents or children that are stored.
-    fn relatives(&mut self, job: &Job, relation: Relation) -> Step<Vec<Job>> {
+    fn relatives(&mut self, job: &Job, relation: Relation) -> RuleResult<Vec<Job>> {
         let edges = self.edges(job.name(), relation)?;
         self.stored(edges)
     }
 
     /// Returns whether one of the first children of a job that has not completed waits for it.
-    pub(super) fn blocks_a_child(&mut self, job: &Job) -> Step<bool> {
+    pub(super) fn blocks_a_child(&mut self, job: &Job) -> RuleResult<bool> {
         // A dead letter that holds the place of a deleted parent has children, but is not `blocking`.
         let limit = if job.row.in_flow { CHILDREN_CHECKED } else { 0 };
         let edges = self.first_edges(job.name(), Relation::Children, limit)?;
@@ -176,7 +181,7 @@ impl Transaction<'_> {
         Ok(self.stored(edges)?.iter().any(waits))
     }
 
-    fn stored(&mut self, edges: Vec<(QueueNumber, JobId)>) -> Step<Vec<Job>> {
+    fn stored(&mut self, edges: Vec<(QueueNumber, JobId)>) -> RuleResult<Vec<Job>> {
         let load = |transaction: &mut Self, (queue, id)| {
             transaction
                 .core
@@ -189,7 +194,7 @@ impl Transaction<'_> {
     }
 
     /// Removes one side of a job's dependencies, or transfers it to `heir`.
-    fn relink(&mut self, job: &Job, relation: Relation, heir: Option<&Job>) -> Step<()> {
+    fn relink(&mut self, job: &Job, relation: Relation, heir: Option<&Job>) -> RuleResult<()> {
         for other in self.edges(job.name(), relation)? {
             let heir = heir.filter(|_| self.core.jobs.is_job_queue(other.0)).map(|heir| (heir.name(), true));
             for (own, present) in [(job.name(), false)].into_iter().chain(heir) {
@@ -203,7 +208,7 @@ impl Transaction<'_> {
     }
 
     /// Prepares a draft to take the place of `job`, if that is in a flow.
-    pub(super) fn inherit_flow(&mut self, job: &Job, heir: &mut Job) -> Step<()> {
+    pub(super) fn inherit_flow(&mut self, job: &Job, heir: &mut Job) -> RuleResult<()> {
         heir.edit().flow = job.row.flow.clone();
         heir.edit().ended_before = job.row.ended_before;
         if job.row.in_flow {
@@ -220,7 +225,7 @@ impl Transaction<'_> {
     }
 
     /// Gives the dependencies of `job` to the stored job that takes its place.
-    pub(super) fn hand_over_flow(&mut self, job: &Job, heir: &Job) -> Step<()> {
+    pub(super) fn hand_over_flow(&mut self, job: &Job, heir: &Job) -> RuleResult<()> {
         if !job.row.in_flow {
             return Ok(());
         }
@@ -235,7 +240,7 @@ impl Transaction<'_> {
 
     /// Removes the dependencies of a job that is being deleted. A failed job leaves its place to its dead letter,
     /// which holds it for a redrive but does not release any child itself.
-    pub(super) fn leave_flow(&mut self, job: &Job) -> Step<()> {
+    pub(super) fn leave_flow(&mut self, job: &Job) -> RuleResult<()> {
         if !job.row.in_flow && job.row.flow.is_none() {
             return Ok(());
         }
@@ -260,7 +265,7 @@ impl Transaction<'_> {
 
     /// Starts the retention of a deleted parent's children. If its own retention has ended, theirs counts from their
     /// start time, because a chain would otherwise take one retention per job to expire.
-    fn orphan_children(&mut self, parent: &Job) -> Step<()> {
+    fn orphan_children(&mut self, parent: &Job) -> RuleResult<()> {
         let has_expired = parent.state() != JobState::Active && parent.delivery.expires_at <= self.now;
         let children = self.relatives(parent, Relation::Children)?.into_iter().filter(Job::is_blocked);
         let orphan = |transaction: &mut Self, child: Job| {
@@ -269,12 +274,12 @@ impl Transaction<'_> {
         self.each(children, orphan).map(drop)
     }
 
-    fn orphan(&mut self, child: &Job, since: Timestamp) -> Step<()> {
+    fn orphan(&mut self, child: &Job, since: Timestamp) -> RuleResult<()> {
         let until = child.row.start_at.max(since).plus(child.row.settings.retention.duration());
         self.keep_blocked(child, until.max(self.now))
     }
 
-    pub(super) fn keep_blocked(&mut self, job: &Job, until: Timestamp) -> Step<()> {
+    pub(super) fn keep_blocked(&mut self, job: &Job, until: Timestamp) -> RuleResult<()> {
         let mut next = job.clone();
         next.edit().keep_until = self.core.jump.keep_until(until);
         next.enqueue(self.now);
@@ -283,7 +288,7 @@ impl Transaction<'_> {
 
     /// Extends the retention of a blocked job, which has ended, to count from when a parent last could complete.
     /// Returns whether that keeps the job.
-    pub(super) fn keep_for_parents(&mut self, job: &Job) -> Step<bool> {
+    pub(super) fn keep_for_parents(&mut self, job: &Job) -> RuleResult<bool> {
         let parents = self.open_parents(job)?;
         let last = self.each(&parents, Self::could_complete_at)?.into_iter().flatten().max();
         let last = last.or(self.batch_active_at(job)?);
@@ -294,7 +299,7 @@ impl Transaction<'_> {
 
     /// Postpones the clean-up of a finished job that its children or its batch need, by as long as they have needed it.
     /// Returns whether that keeps the job.
-    pub(super) fn keep_for_dependents(&mut self, job: &Job) -> Step<bool> {
+    pub(super) fn keep_for_dependents(&mut self, job: &Job) -> RuleResult<bool> {
         // They may be among the jobs that wait for its key.
         let blocks_key = job.is_fifo() && job.state() == JobState::Failed;
         if job.state() <= JobState::Active || blocks_key || planted!(ParentCleanedUpEarly) {
@@ -312,7 +317,7 @@ impl Transaction<'_> {
         self.replace(job, &kept).map(|()| true)
     }
 
-    fn needed_by_children_since(&mut self, job: &Job) -> Step<Option<Timestamp>> {
+    fn needed_by_children_since(&mut self, job: &Job) -> RuleResult<Option<Timestamp>> {
         // A failed or cancelled child can be queued again. It keeps only a completed parent, because a cancelled chain
         // would otherwise be cleaned up one job at a time.
         let needs_it = |child: &Job| match child.state() {
@@ -324,7 +329,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the last time at which a parent was queued or active, or its dead letter was.
-    fn could_complete_at(&mut self, parent: &Job) -> Step<Option<Timestamp>> {
+    fn could_complete_at(&mut self, parent: &Job) -> RuleResult<Option<Timestamp>> {
         let copy = self.dead_letter_of(parent)?;
         let is_open = |job: &Job| job.state() <= JobState::Active && !self.has_expired(job);
         Ok(if is_open(parent) || copy.as_ref().is_some_and(is_open) {
@@ -334,14 +339,14 @@ impl Transaction<'_> {
         })
     }
 
-    fn open_parents(&mut self, job: &Job) -> Step<Vec<Job>> {
+    fn open_parents(&mut self, job: &Job) -> RuleResult<Vec<Job>> {
         let mut parents = self.relatives(job, Relation::Parents)?;
         parents.retain(|parent| parent.state() != JobState::Completed && job.counts(parent));
         Ok(parents)
     }
 
     /// Returns what a blocked job waits for, preferably a parent that will not complete by itself.
-    pub(crate) fn blocker(&mut self, job: &Job) -> Step<Blocker> {
+    pub(crate) fn blocker(&mut self, job: &Job) -> RuleResult<Blocker> {
         if let Some(batch) = self.batch_before(job)? {
             return Ok(Blocker::Batch(batch));
         }
@@ -355,7 +360,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the first of a queue's jobs that is [stuck](Job::is_stuck).
-    pub(crate) fn first_stuck(&mut self, queue: QueueNumber) -> Step<Option<Job>> {
+    pub(crate) fn first_stuck(&mut self, queue: QueueNumber) -> RuleResult<Option<Job>> {
         let prefix = JobKey::new(queue, "stuck", "");
         let first = self.refs(&prefix, None, CHILDREN_CHECKED)?;
         let jobs = self.each(first, |transaction, job| {
@@ -369,7 +374,7 @@ impl Transaction<'_> {
     }
 
     /// `parent` is the job before it completed.
-    pub(super) fn release_children(&mut self, parent: &Job, has_output: bool) -> Step<()> {
+    pub(super) fn release_children(&mut self, parent: &Job, has_output: bool) -> RuleResult<()> {
         if !parent.row.blocking {
             return Ok(());
         }
@@ -384,7 +389,7 @@ impl Transaction<'_> {
     }
 
     /// Stores `next` in place of a child that has stopped waiting for some parents, and releases it if they were the last.
-    fn count_down(&mut self, child: &Job, mut next: Job, parents: u32) -> Step<()> {
+    fn count_down(&mut self, child: &Job, mut next: Job, parents: u32) -> RuleResult<()> {
         next.edit().pending_parents = child.row.pending_parents.saturating_sub(parents);
         if child.is_blocked() && next.row.pending_parents == 0 {
             self.start(&mut next, child.row.start_at.max(self.now));

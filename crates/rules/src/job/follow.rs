@@ -6,7 +6,9 @@ mod cursor;
 mod events;
 pub(super) mod forwards;
 pub(super) mod line;
-pub(super) mod successor;
+mod link;
+pub(super) mod replacement;
+mod successor;
 
 use std::sync::Arc;
 
@@ -17,7 +19,7 @@ use self::events::Viewer;
 use self::line::Lines;
 use self::successor::Destination;
 use super::transaction::Transaction;
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
 use crate::job::limits::FOLLOWED_BYTES;
@@ -112,7 +114,7 @@ impl Core {
         jobs: &[FollowedJob],
         wait: Span,
         stamp: &Stamp,
-    ) -> Step<Option<JobOutcome>> {
+    ) -> RuleResult<Option<JobOutcome>> {
         check_count("jobs", jobs.len())?;
         let deadline = self.job_wait_deadline(call, wait, stamp)?;
         let poll = self.maintain(stamp, |transaction| transaction.poll(call, jobs));
@@ -132,7 +134,7 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    fn poll(&mut self, call: WaiterId, jobs: &[FollowedJob]) -> Step<Poll> {
+    fn poll(&mut self, call: WaiterId, jobs: &[FollowedJob]) -> RuleResult<Poll> {
         let mut poll = Poll::default();
         let mut viewers = Vec::new();
         self.each(jobs.iter().enumerate(), |transaction, (index, followed)| {
@@ -160,7 +162,8 @@ impl Transaction<'_> {
         // One large chunk or output can exceed its share, so each poll starts at another job.
         let first = mix(call.0) as usize % viewers.len().max(1);
         viewers.rotate_left(first);
-        let (loaded_max, mut has_missed) = (self.charge.loaded + LOADED_BYTES_MAX, false);
+        let loaded_max = self.charge.loaded + LOADED_BYTES_MAX;
+        let mut has_missed = false;
         self.each(viewers, |transaction, (index, viewer)| {
             // A poll that may go on to wait must look at every job.
             let has_enough = transaction.charge.loaded > loaded_max && (has_missed || !poll.news.is_empty());

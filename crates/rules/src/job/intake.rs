@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::transaction::Transaction;
 use crate::apply::take_external::REFUSED_RETENTION_MIN;
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::change::{LeaseKey, RowKey};
 use crate::external::{External, ExternalAction, ExternalCommand, ExternalId};
 use crate::id::QueueNumber;
@@ -36,7 +36,7 @@ impl Core {
         stamp: &Stamp,
     ) -> Result<BTreeSet<ExternalId>, Stop> {
         if self.jobs.queues.is_empty()
-            && !page.iter().any(|own| matches!(own.command, ExternalCommand::Job(..)))
+            && !page.iter().any(|entry| matches!(entry.command, ExternalCommand::Job(..)))
         {
             return Ok(BTreeSet::new());
         }
@@ -64,7 +64,7 @@ impl Core {
 
 impl Transaction<'_> {
     /// Returns whether the command concerned a job.
-    fn take(&mut self, command: &ExternalCommand) -> Step<bool> {
+    fn take(&mut self, command: &ExternalCommand) -> RuleResult<bool> {
         self.claimed = command.claim();
         match command {
             ExternalCommand::Job(command, _) => self.take_job(command).map(|()| true),
@@ -89,12 +89,12 @@ impl Transaction<'_> {
     }
 
     /// Applies a message-level SQL function to the job that its lease holds.
-    fn take_lease(&mut self, lease: &LeaseRef, action: JobAction, output: Option<&str>) -> Step<bool> {
+    fn take_lease(&mut self, lease: &LeaseRef, action: JobAction, output: Option<&str>) -> RuleResult<bool> {
         let Some(job) = self.job_of_lease(lease)? else { return Ok(false) };
         self.transition_by_holder(&job, action, output).map(|_| true)
     }
 
-    fn take_job(&mut self, command: &ExternalJob) -> Step<()> {
+    fn take_job(&mut self, command: &ExternalJob) -> RuleResult<()> {
         match command {
             ExternalJob::Batch(id, batch) => self.take_batch(*id, batch),
             ExternalJob::CancelAll(name) => match self.cancel_all(name) {
@@ -126,7 +126,7 @@ impl Transaction<'_> {
         }
     }
 
-    fn take_send(&mut self, name: &str, new: &NewJob) -> Step<()> {
+    fn take_send(&mut self, name: &str, new: &NewJob) -> RuleResult<()> {
         let queue =
             self.core.job_queue(name).ok().filter(|queue| self.core.check_new_job(queue, new).is_ok());
         let Some(queue) = queue else {
@@ -143,7 +143,7 @@ impl Transaction<'_> {
     }
 
     /// If any job of a flow is refused, all are stored as cancelled.
-    fn take_flow(&mut self, jobs: &[FlowJob]) -> Step<()> {
+    fn take_flow(&mut self, jobs: &[FlowJob]) -> RuleResult<()> {
         let drafted = match self.admit_flow(jobs) {
             Err(Stop::Rejected(_)) => {
                 jobs.iter().for_each(|flow| self.keep_unsendable(&flow.queue, &flow.job));

@@ -31,7 +31,7 @@ pub use store::{NewStep, StepAction, StepStored};
 
 use super::transaction::charge::ENTRY_BYTES;
 use super::transaction::{Job, Transaction};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::Sequence;
 use crate::job::limits::{OUTPUT_BYTES_MAX, STEP_OVERHEAD_BYTES};
 use crate::job::{JobId, JobKey, JobOutcome, JobValue, Span};
@@ -120,8 +120,9 @@ impl Job {
 
 impl Transaction<'_> {
     /// Returns a journal's steps without their results. It leaves out damaged ones.
-    fn steps_at(&mut self, place: &Place, numbers: Range<u32>) -> Step<Vec<StepView>> {
-        let (mut steps, end) = (Vec::new(), place.steps().end());
+    fn steps_at(&mut self, place: &Place, numbers: Range<u32>) -> RuleResult<Vec<StepView>> {
+        let mut steps = Vec::new();
+        let end = place.steps().end();
         // A scan would need a read to learn that nothing lies between the steps that this server has just written.
         for number in numbers.clone() {
             let left = numbers.end - number;
@@ -136,21 +137,21 @@ impl Transaction<'_> {
     }
 
     /// Returns a job's steps without their results.
-    pub(super) fn steps_of(&mut self, job: &Job) -> Step<Vec<StepView>> {
+    pub(super) fn steps_of(&mut self, job: &Job) -> RuleResult<Vec<StepView>> {
         self.steps_from(job, 0)
     }
 
-    fn steps_from(&mut self, job: &Job, first: u32) -> Step<Vec<StepView>> {
+    fn steps_from(&mut self, job: &Job, first: u32) -> RuleResult<Vec<StepView>> {
         self.current_steps(job, first..job.journal_length())
     }
 
-    fn step_of(&mut self, job: &Job, number: u32) -> Step<Option<StepView>> {
+    fn step_of(&mut self, job: &Job, number: u32) -> RuleResult<Option<StepView>> {
         Ok(self.current_steps(job, number..job.journal_length().min(number.saturating_add(1)))?.pop())
     }
 
     /// Stores the end of the steps that are past their deadline, so that an outcome that anyone has seen stands even if
     /// the clock goes back.
-    fn current_steps(&mut self, job: &Job, numbers: Range<u32>) -> Step<Vec<StepView>> {
+    fn current_steps(&mut self, job: &Job, numbers: Range<u32>) -> RuleResult<Vec<StepView>> {
         let elapsed = self.core.elapsed_to(self.now);
         let mut steps = self.steps_at(&Place::own(job), numbers.clone())?;
         if steps.len() < numbers.len() {
@@ -166,13 +167,13 @@ impl Transaction<'_> {
     }
 
     /// Returns a text of a job's journal for the response, and rejects the request if it is damaged.
-    fn journal_text(&mut self, job: &Job, key: &JobKey, bytes: u32) -> Step<Option<Arc<str>>> {
+    fn journal_text(&mut self, job: &Job, key: &JobKey, bytes: u32) -> RuleResult<Option<Arc<str>>> {
         self.charge.returned += u64::from(bytes);
         self.journal_text_to_copy(job, key, bytes)
     }
 
     /// As [`Self::journal_text`], for one that is only written again.
-    fn journal_text_to_copy(&mut self, job: &Job, key: &JobKey, bytes: u32) -> Step<Option<Arc<str>>> {
+    fn journal_text_to_copy(&mut self, job: &Job, key: &JobKey, bytes: u32) -> RuleResult<Option<Arc<str>>> {
         let text = self.text_to_copy(key, bytes.into())?;
         if text.is_none() && bytes > 0 && !planted!(DamagedResultOmitted) {
             return Err(self.reject_damaged(job));
@@ -180,7 +181,7 @@ impl Transaction<'_> {
         Ok(text)
     }
 
-    fn with_result(&mut self, job: &Job, step: StepView) -> Step<StepView> {
+    fn with_result(&mut self, job: &Job, step: StepView) -> RuleResult<StepView> {
         let place = Place::own(job);
         let result = self.journal_text(job, &place.result(step.number), step.row.result_bytes);
         let long_replay = self.journal_text(job, &place.replay(step.number), step.row.long_replay_bytes)?;
@@ -229,7 +230,7 @@ impl Transaction<'_> {
         self.put_step(&place, step);
     }
 
-    pub(super) fn list_steps(&mut self, name: &str, id: JobId, from: u32) -> Step<JobOutcome> {
+    pub(super) fn list_steps(&mut self, name: &str, id: JobId, from: u32) -> RuleResult<JobOutcome> {
         let Some(job) = self.load_id(self.core.job_queue(name)?, id)? else {
             return Ok(JobOutcome::Steps(None));
         };
@@ -237,14 +238,16 @@ impl Transaction<'_> {
         Ok(JobOutcome::Steps(Some(page)))
     }
 
-    fn step_page(&mut self, job: &Job, from: u32) -> Step<StepPage> {
+    fn step_page(&mut self, job: &Job, from: u32) -> RuleResult<StepPage> {
         let head = job.row.journal.as_deref().filter(|_| from == 0);
         let input_bytes = head.map_or(0, |journal| journal.input_bytes);
         let input = self.journal_text(job, &Place::own(job).input(), input_bytes);
         let source_bytes =
             job.row.source.as_ref().filter(|_| from == 0).map_or(0, |source| source.input_bytes());
         let source_input = self.journal_text(job, &Place::source(job).input(), source_bytes);
-        let (mut page, mut bytes, mut next) = (Vec::new(), (input_bytes + source_bytes) as usize, None);
+        let mut page = Vec::new();
+        let mut bytes = (input_bytes + source_bytes) as usize;
+        let mut next = None;
         let listed = self.steps_from(job, from)?;
         if listed.len() < (from..job.journal_length()).len() {
             return Err(self.reject_damaged(job));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::fetch::rate::holds::{HeldGroups, HoldScope};
 use super::request::check::{check_annotations, check_fairness, check_queue_name, check_text};
 use super::transaction::Transaction;
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::evidence::Blocker;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::limits::{EVENTS_MAX, JOBS_MAX, NAME_BYTES_MAX, WARNING_SIZE_DEFAULT};
@@ -60,7 +60,7 @@ impl Core {
         policy: Policy,
         change: &JobQueueChange,
         stamp: &Stamp,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         check_queue_name(name)?;
         let blank = JobQueueRow { policy, fair: change.fair.unwrap_or_default(), ..self.blank_job_queue() };
         let new = self.operated(name, &blank, change)?;
@@ -131,7 +131,7 @@ impl Core {
         name: &str,
         change: &JobQueueChange,
         stamp: &Stamp,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         let mut new = self.operated(name, self.job_queue(name)?, change)?;
         new.row.breakers.configure(new.row.circuit_breaker);
         self.check_queue_cost(self.job_queue(name)?, &new.row)?;
@@ -164,7 +164,7 @@ impl Core {
         scope: HoldScope<'_>,
         until: Option<StartTime>,
         stamp: &Stamp,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         let mut row = JobQueueRow::clone(self.job_queue(name)?);
         let status = self.transact(stamp, |transaction| {
             transaction.hold(&mut row, scope, until)?;
@@ -179,7 +179,7 @@ impl Core {
         event: &str,
         wanted: bool,
         stamp: &Stamp,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         let mut row = JobQueueRow::clone(self.job_queue(name)?);
         check_text("event", Some(event), NAME_BYTES_MAX)?;
         if wanted {
@@ -194,7 +194,7 @@ impl Core {
         self.replace_job_queue(row, stamp)
     }
 
-    pub(super) fn replace_job_queue(&mut self, row: JobQueueRow, stamp: &Stamp) -> Step<JobOutcome> {
+    pub(super) fn replace_job_queue(&mut self, row: JobQueueRow, stamp: &Stamp) -> RuleResult<JobOutcome> {
         let status = self.transact(stamp, |transaction| transaction.status(&row))?;
         self.put_job_queue(row, status, stamp)
     }
@@ -207,7 +207,7 @@ impl Core {
         }
     }
 
-    fn put_job_queue(&mut self, row: JobQueueRow, status: Status, stamp: &Stamp) -> Step<JobOutcome> {
+    fn put_job_queue(&mut self, row: JobQueueRow, status: Status, stamp: &Stamp) -> RuleResult<JobOutcome> {
         let row = self.store_job_queue(row);
         self.job_queue_outcome(row, status, stamp)
     }
@@ -234,7 +234,7 @@ impl Core {
         row
     }
 
-    pub(crate) fn get_job_queue(&mut self, name: &str, stamp: &Stamp) -> Step<JobOutcome> {
+    pub(crate) fn get_job_queue(&mut self, name: &str, stamp: &Stamp) -> RuleResult<JobOutcome> {
         let row = Arc::clone(self.job_queue(name)?);
         self.await_ready_heads(&[row.queue])?;
         let status = self.transact(stamp, |transaction| transaction.status(&row))?;
@@ -246,7 +246,7 @@ impl Core {
         after: Option<&str>,
         limit: usize,
         stamp: &Stamp,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         let names = self.names.range::<str, _>((after.map_or(Unbounded, Excluded), Unbounded));
         let names = names.filter(|(name, _)| self.reach.contains(name));
         let rows: Vec<_> =
@@ -258,7 +258,7 @@ impl Core {
         &mut self,
         rows: Vec<Arc<JobQueueRow>>,
         stamp: &Stamp,
-    ) -> Step<Vec<JobQueueView>> {
+    ) -> RuleResult<Vec<JobQueueView>> {
         self.await_ready_heads(&rows.iter().map(|row| row.queue).collect::<Vec<_>>())?;
         let statuses = self.transact(stamp, |transaction| {
             transaction.each(&rows, |transaction, row| transaction.status(row))
@@ -267,7 +267,12 @@ impl Core {
         Ok(views.filter_map(|(row, status)| self.job_queue_view(row, status, stamp)).collect())
     }
 
-    fn job_queue_outcome(&self, row: Arc<JobQueueRow>, status: Status, stamp: &Stamp) -> Step<JobOutcome> {
+    fn job_queue_outcome(
+        &self,
+        row: Arc<JobQueueRow>,
+        status: Status,
+        stamp: &Stamp,
+    ) -> RuleResult<JobOutcome> {
         let name = self.name_of(row.queue);
         let view = self.job_queue_view(row, status, stamp).ok_or(Rejection::QueueNotFound { name })?;
         Ok(JobOutcome::Queue(Box::new(view)))
@@ -365,7 +370,7 @@ impl Core {
         let user = self.jobs.queues.values().find(|row| {
             [&row.settings.dead_letter, &row.settings.on_complete, &row.settings.on_failure]
                 .iter()
-                .any(|own| own.as_deref() == Some(name))
+                .any(|target| target.as_deref() == Some(name))
                 && self.number_of(name) != Some(row.queue)
         });
         user.map(|row| self.name_of(row.queue))
@@ -373,9 +378,10 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    fn status(&mut self, row: &JobQueueRow) -> Step<Status> {
+    fn status(&mut self, row: &JobQueueRow) -> RuleResult<Status> {
         let blocked = self.count(&JobKey::new(row.queue, "blocked", ""));
-        let (last_sample, redriven) = (self.last_sample(row.queue), self.count_redriven(row.queue));
+        let last_sample = self.last_sample(row.queue);
+        let redriven = self.count_redriven(row.queue);
         let waiting = self.count_waiting(row.queue);
         let held_groups = self.held_groups_of(row);
         let mut status = Status { why: row.cancel_before.map(|_| JobWhy::Cancelling), ..Status::default() };
@@ -408,22 +414,22 @@ impl Transaction<'_> {
     }
 
     /// Returns the number of a queue's jobs that are suspended for a signal or a call.
-    pub(crate) fn count_waiting(&mut self, queue: QueueNumber) -> Step<u64> {
-        let has_deferred = self.core.queues.get(&queue).is_some_and(|own| own.counters.delayed > 0);
+    pub(crate) fn count_waiting(&mut self, queue: QueueNumber) -> RuleResult<u64> {
+        let has_deferred = self.core.queues.get(&queue).is_some_and(|state| state.counters.delayed > 0);
         if has_deferred { self.count(&JobKey::new(queue, "waiting", "")) } else { Ok(0) }
     }
 
     /// Returns the number of a queue's failed jobs that a redrive has replaced.
-    pub(crate) fn count_redriven(&mut self, queue: QueueNumber) -> Step<u64> {
-        let has_failed = self.core.queues.get(&queue).is_some_and(|own| own.counters.dead > 0);
+    pub(crate) fn count_redriven(&mut self, queue: QueueNumber) -> RuleResult<u64> {
+        let has_failed = self.core.queues.get(&queue).is_some_and(|state| state.counters.dead > 0);
         if has_failed { self.count(&JobKey::new(queue, "redriven", "")) } else { Ok(0) }
     }
 
     /// Returns a blocked FIFO key that has jobs waiting, or else whether every due job waits for its key.
-    pub(crate) fn why_keys_wait(&mut self, queue: QueueNumber) -> Step<Option<JobWhy>> {
+    pub(crate) fn why_keys_wait(&mut self, queue: QueueNumber) -> RuleResult<Option<JobWhy>> {
         let ready = IndexKey::start(queue, JobIndex::Ready);
-        let (failed, fetchable) =
-            (self.keys_of_class(queue, "failed", None, 100), self.first(Included(&ready), &ready.end(), 1));
+        let failed = self.keys_of_class(queue, "failed", None, 100);
+        let fetchable = self.first(Included(&ready), &ready.end(), 1);
         let with_backlog = self.each(failed?, |transaction, (key, job)| {
             Ok(transaction.first_ref(&JobKey::named(queue, "lane", &key))?.map(|_| (key, job)))
         })?;

@@ -16,7 +16,7 @@ use super::limits::{JOBS_MAX, KEY_BYTES_MAX, PAGE_BYTES};
 use super::request::check::{check_count, check_text};
 use super::transaction::{Job, Transaction};
 use super::{IndexKey, JobId, JobKey, JobOrder, JobOutcome, JobRef, JobScan, JobState, JobView, StepKind};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::change::RowKey;
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
@@ -107,7 +107,8 @@ pub struct Search {
 impl Default for Search {
     fn default() -> Self {
         let (queue, ids, key, states, created, finished, order, after, counts) = Default::default();
-        let (limit, examined_max) = (JOBS_MAX, JOBS_MAX);
+        let limit = JOBS_MAX;
+        let examined_max = JOBS_MAX;
         Self {
             queue,
             ids,
@@ -152,7 +153,7 @@ impl Search {
     fn allows(&self, state: DeliveryState) -> bool {
         (state > DeliveryState::Leased || !self.is_of_finished())
             && (state == DeliveryState::Delayed || self.allows_wait(None))
-            && (self.states.is_empty() || self.states.iter().any(|own| own.allows(state)))
+            && (self.states.is_empty() || self.states.iter().any(|wanted| wanted.allows(state)))
     }
 
     fn allows_wait(&self, kind: Option<StepKind>) -> bool {
@@ -161,7 +162,7 @@ impl Search {
 
     fn matches(&self, job: &Job) -> bool {
         self.allows(job.delivery.state)
-            && (self.states.is_empty() || self.states.iter().any(|own| own.matches(job)))
+            && (self.states.is_empty() || self.states.iter().any(|wanted| wanted.matches(job)))
             && self.allows_wait(job.row.suspension(&job.delivery).map(|suspension| suspension.kind))
             && (self.key.is_none() || self.key == job.row.key)
             && self
@@ -237,7 +238,12 @@ impl Searching {
 }
 
 impl Core {
-    pub(super) fn search(&mut self, call: WaiterId, search: &Search, stamp: &Stamp) -> Step<JobOutcome> {
+    pub(super) fn search(
+        &mut self,
+        call: WaiterId,
+        search: &Search,
+        stamp: &Stamp,
+    ) -> RuleResult<JobOutcome> {
         let page =
             self.with_search(call, |core, searching| core.continue_search(call, search, searching, stamp));
         page.map(|page| JobOutcome::Searched(Box::new(page)))
@@ -247,8 +253,8 @@ impl Core {
     pub(crate) fn with_search<T>(
         &mut self,
         call: WaiterId,
-        work: impl FnOnce(&mut Self, &mut Searching) -> Step<T>,
-    ) -> Step<T> {
+        work: impl FnOnce(&mut Self, &mut Searching) -> RuleResult<T>,
+    ) -> RuleResult<T> {
         let new = || Searching { end: self.environment.next_sequence, ..Searching::default() };
         let mut searching = self.jobs.searches.remove(&call).unwrap_or_else(new);
         let result = work(self, &mut searching);
@@ -264,7 +270,7 @@ impl Core {
         search: &Search,
         searching: &mut Searching,
         stamp: &Stamp,
-    ) -> Step<Searched> {
+    ) -> RuleResult<Searched> {
         search.check()?;
         let queues = match &search.queue {
             Some(name) => vec![self.job_queue(name)?.queue],
@@ -317,8 +323,9 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    fn filter_candidates(&mut self, search: &Search, searching: &Searching) -> Step<Searched> {
-        let (order, edge) = (search.order, searching.edge);
+    fn filter_candidates(&mut self, search: &Search, searching: &Searching) -> RuleResult<Searched> {
+        let order = search.order;
+        let edge = searching.edge;
         let last = edge.map_or((i64::MAX, u64::MAX), |edge| order.rank(edge));
         let mut known = searching.candidates.range(..=last).map(|(_, candidate)| candidate);
         let loaded = self
@@ -326,7 +333,9 @@ impl Transaction<'_> {
                 Ok((*position, transaction.current(*queue, *job)?))
             })?;
         let mut has_more = known.next().is_some() || edge.is_some();
-        let (mut page, mut jobs, mut bytes) = (Searched::default(), Vec::new(), 0);
+        let mut page = Searched::default();
+        let mut jobs = Vec::new();
+        let mut bytes = 0;
         for (position, job) in loaded {
             let job = job.filter(|job| order.position(&job.delivery) == position && !self.has_expired(job));
             if job.as_ref().is_some_and(|job| search.ends_at(&job.delivery)) {
@@ -355,7 +364,7 @@ impl Transaction<'_> {
     }
 
     /// Returns a candidate as it is now. Changing its payload replaces its delivery.
-    fn current(&mut self, queue: QueueNumber, job: JobRef) -> Step<Option<Job>> {
+    fn current(&mut self, queue: QueueNumber, job: JobRef) -> RuleResult<Option<Job>> {
         let Some(row) = self.core.jobs.queues.get(&queue) else { return Ok(None) };
         if let Some(delivery) = self.delivery(job.delivery)? {
             return Ok(self.job_of(delivery));
@@ -364,8 +373,9 @@ impl Transaction<'_> {
             .map_or(Ok(None), |replaced| self.load(row, replaced))
     }
 
-    fn count_states(&mut self, queues: &[QueueNumber]) -> Step<StateCounts> {
-        let (mut counts, mut with_delayed) = (StateCounts::default(), Vec::new());
+    fn count_states(&mut self, queues: &[QueueNumber]) -> RuleResult<StateCounts> {
+        let mut counts = StateCounts::default();
+        let mut with_delayed = Vec::new();
         for queue in queues.iter().filter_map(|number| self.core.queues.get(number)) {
             let CountersRow { ready, delayed, leased, completed, cancelled, dead, .. } = queue.counters;
             counts.ready += ready;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::request::check::{check_copies, check_count, check_text};
 use super::transaction::{Job, Payload, Tally, Transaction};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::id::Sequence;
 use crate::job::limits::NAME_BYTES_MAX;
 use crate::job::{
@@ -30,7 +30,8 @@ use crate::time::Timestamp;
 impl Refusal {
     /// Returns the output of a job that is cancelled for this conflict.
     pub(super) fn output(self) -> String {
-        let (reason, existing) = (self.reason.word(), self.existing);
+        let reason = self.reason.word();
+        let existing = self.existing;
         let message = match self.reason {
             RefusalReason::Debounced => format!("debounced: job {existing} runs with its payload"),
             _ => format!("refused because it conflicts with job {existing}"),
@@ -51,7 +52,8 @@ impl Job {
             // The queue's rate limits may have changed while it was suspended.
             self.await_resumption();
         }
-        let (row, delivery) = (&self.row, &mut self.delivery);
+        let row = &self.row;
+        let delivery = &mut self.delivery;
         let blocked = row.pending_parents > 0 && !planted!(ChildNotBlocked);
         let is_due = !blocked && row.start_at <= now;
         delivery.state = if is_due { DeliveryState::Ready } else { DeliveryState::Delayed };
@@ -84,16 +86,18 @@ impl Transaction<'_> {
     /// As [`Job::start_from`], with a retention that a pending clock jump does not shorten.
     pub(crate) fn start(&self, job: &mut Job, start_at: Timestamp) {
         job.start_from(start_at, self.now);
-        let (retention, jump) = (job.row.settings.retention.duration(), self.core.jump);
+        let retention = job.row.settings.retention.duration();
+        let jump = self.core.jump;
         let from = self.now.plus(jump.remaining(self.now, start_at));
-        let (plain, moved) = (from.plus(retention), jump.keep_until(from.plus(retention)));
+        let plain = from.plus(retention);
+        let moved = jump.keep_until(from.plus(retention));
         if moved > plain.max(job.row.keep_until) {
             job.edit().keep_until = moved;
             job.enqueue(self.now);
         }
     }
 
-    pub(crate) fn send(&mut self, name: &str, jobs: &[NewJob]) -> Step<JobOutcome> {
+    pub(crate) fn send(&mut self, name: &str, jobs: &[NewJob]) -> RuleResult<JobOutcome> {
         let queue = self.core.job_queue(name)?;
         check_count("jobs", jobs.len())?;
         jobs.iter().try_for_each(|job| self.core.check_new_job(queue, job))?;
@@ -109,14 +113,19 @@ impl Transaction<'_> {
         sent
     }
 
-    pub(crate) fn send_after(&mut self, name: &str, jobs: &[NewJob], after: JobId) -> Step<JobOutcome> {
+    pub(crate) fn send_after(&mut self, name: &str, jobs: &[NewJob], after: JobId) -> RuleResult<JobOutcome> {
         match self.find_id(self.core.job_queue(name)?.queue, after)? {
             Some(_) => self.send(name, jobs),
             None => Ok(JobOutcome::Sent(Vec::new())),
         }
     }
 
-    pub(crate) fn publish(&mut self, event: &str, job: &NewJob, seed: Option<JobId>) -> Step<JobOutcome> {
+    pub(crate) fn publish(
+        &mut self,
+        event: &str,
+        job: &NewJob,
+        seed: Option<JobId>,
+    ) -> RuleResult<JobOutcome> {
         check_text("event", Some(event), NAME_BYTES_MAX)?;
         let queues: Vec<_> =
             self.core.jobs.queues.values().filter(|queue| queue.events.contains(event)).collect();
@@ -135,7 +144,7 @@ impl Transaction<'_> {
     fn send_each<'j>(
         &mut self,
         jobs: impl Iterator<Item = (&'j Arc<JobQueueRow>, &'j NewJob)>,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         let mut repeated = BTreeSet::new();
         let sent = self.each(jobs, |transaction, (queue, new)| {
             let (job, payload) = transaction.draft(queue, new);
@@ -156,7 +165,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the job that an earlier request of the same send has stored, if that is why a draft was refused.
-    pub(super) fn sent_before(&mut self, draft: &Job, refusal: Option<Refusal>) -> Step<Option<Job>> {
+    pub(super) fn sent_before(&mut self, draft: &Job, refusal: Option<Refusal>) -> RuleResult<Option<Job>> {
         let is_duplicate = refusal.is_some_and(|refusal| refusal.reason == RefusalReason::DuplicateId);
         if !is_duplicate || draft.row.send_id.is_none() {
             return Ok(None);
@@ -215,7 +224,8 @@ impl Transaction<'_> {
 
     /// Builds a job without storing it.
     pub(super) fn draft(&mut self, queue: &Arc<JobQueueRow>, new: &NewJob) -> (Job, Payload) {
-        let (mut job, now) = (self.fresh(queue), self.now);
+        let mut job = self.fresh(queue);
+        let now = self.now;
         job.configure(new);
         let row = job.edit();
         row.id = new.id.unwrap_or(row.id);
@@ -255,7 +265,7 @@ impl Transaction<'_> {
     }
 
     /// Stores a new job unless it conflicts with another.
-    pub(super) fn admit(&mut self, job: &Job, payload: &Payload) -> Step<Option<Refusal>> {
+    pub(super) fn admit(&mut self, job: &Job, payload: &Payload) -> RuleResult<Option<Refusal>> {
         if let Some(refusal) = self.throttled_without_task(job)? {
             return Ok(Some(refusal));
         }
@@ -278,13 +288,13 @@ impl Transaction<'_> {
         job: &Job,
         payload: &Payload,
         new: &NewJob,
-    ) -> Step<Option<Refusal>> {
+    ) -> RuleResult<Option<Refusal>> {
         let refusal = self.admit_sent(job, payload, new)?;
         refusal.map_or(Ok(()), |refusal| self.share_with_sender(job, refusal))?;
         Ok(refusal)
     }
 
-    fn admit_sent(&mut self, job: &Job, payload: &Payload, new: &NewJob) -> Step<Option<Refusal>> {
+    fn admit_sent(&mut self, job: &Job, payload: &Payload, new: &NewJob) -> RuleResult<Option<Refusal>> {
         let taken = new.id.map_or(Ok(None), |id| self.find_id(job.queue.queue, id));
         if let Ok(Some(_)) = taken {
             return Ok(Some(Refusal { reason: RefusalReason::DuplicateId, existing: job.row.id }));
@@ -302,14 +312,15 @@ impl Transaction<'_> {
         taken?;
         let window = new.throttle.zip(job.row.throttled_at).filter(|_| new.debounce && refusal.is_some());
         let Some((length, start)) = window else { return Ok(refusal) };
-        let (mut later, next) = (job.clone(), start.plus(length.duration()));
+        let mut later = job.clone();
+        let next = start.plus(length.duration());
         later.edit().throttled_at = Some(next);
         self.start(&mut later, next.max(job.row.start_at));
         self.admit(&later, payload)
     }
 
     /// Cancels a rejected job whose sender cannot receive an error, with the reason as its output.
-    pub(super) fn mark_refused(&mut self, job: &mut Job, refusal: Refusal) -> Step<()> {
+    pub(super) fn mark_refused(&mut self, job: &mut Job, refusal: Refusal) -> RuleResult<()> {
         self.share_with_sender(job, refusal)?;
         job.edit().gave_way_to = self.replacement_for(job, refusal)?.map(Box::new);
         self.set_output(job, Some(&refusal.output()));

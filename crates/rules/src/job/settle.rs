@@ -15,7 +15,7 @@ use std::time::Duration;
 use self::end::End;
 use super::request::check::{check_bytes, check_copies, check_count, check_target};
 use super::transaction::{Job, Tally, Transaction};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::change::LeaseKey;
 use crate::job::limits::{FACTOR_DELAY_MAX, OUTPUT_BYTES_MAX, SPAN_MAX};
 use crate::job::worker::AbortReason;
@@ -46,7 +46,7 @@ impl Job {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn settle(&mut self, name: &str, settle: &SettleJobs) -> Step<JobOutcome> {
+    pub(crate) fn settle(&mut self, name: &str, settle: &SettleJobs) -> RuleResult<JobOutcome> {
         let queue = self.core.job_queue(name)?;
         check_count("jobs", settle.jobs.len())?;
         check_bytes("output", settle.output.as_deref(), OUTPUT_BYTES_MAX)?;
@@ -74,7 +74,7 @@ impl Transaction<'_> {
         })
     }
 
-    pub(super) fn settle_each(&mut self, jobs: &[(Box<str>, JobId, JobAction)]) -> Step<JobOutcome> {
+    pub(super) fn settle_each(&mut self, jobs: &[(Box<str>, JobId, JobAction)]) -> RuleResult<JobOutcome> {
         check_count("jobs", jobs.len())?;
         let affected = self.each_or_split(jobs, |transaction, (name, id, action)| {
             let job =
@@ -87,7 +87,7 @@ impl Transaction<'_> {
     }
 
     /// As [`Self::transition`], but skips a job that another keeps from being queued again.
-    pub(crate) fn transition_unless_conflict(&mut self, job: &Job, action: JobAction) -> Step<bool> {
+    pub(crate) fn transition_unless_conflict(&mut self, job: &Job, action: JobAction) -> RuleResult<bool> {
         match self.transition(job, action, None) {
             Err(Stop::Rejected(Rejection::JobConflict(..))) => Ok(false),
             other => other,
@@ -95,8 +95,9 @@ impl Transaction<'_> {
     }
 
     /// Returns the job that a target names, if it passes the target's fences.
-    pub(crate) fn target(&mut self, queue: &Arc<JobQueueRow>, target: &JobTarget) -> Step<Option<Job>> {
-        let (void_below, claimed) = (self.core.environment.leases_void_below, self.claimed);
+    pub(crate) fn target(&mut self, queue: &Arc<JobQueueRow>, target: &JobTarget) -> RuleResult<Option<Job>> {
+        let void_below = self.core.environment.leases_void_below;
+        let claimed = self.claimed;
         let is_that_attempt = |job: &Job| {
             let generation = job.delivery.lease_generation;
             job.state() == JobState::Active
@@ -116,7 +117,7 @@ impl Transaction<'_> {
         action: JobAction,
         target: &JobTarget,
         output: Option<&str>,
-    ) -> Step<bool> {
+    ) -> RuleResult<bool> {
         if target.output_error.is_some() {
             job.edit().output_error.clone_from(&target.output_error);
         }
@@ -138,7 +139,7 @@ impl Transaction<'_> {
         if applied
             && has_more
             && let Some(queued) =
-                self.load(&job.queue, job.reference())?.filter(|own| own.state().is_queued())
+                self.load(&job.queue, job.reference())?.filter(|current| current.state().is_queued())
         {
             if target.discard_steps {
                 self.discard_steps(&queued)?;
@@ -150,7 +151,7 @@ impl Transaction<'_> {
     }
 
     /// Defers a job that has just failed or been released, by the target's delay or until its wait ends.
-    fn postpone(&mut self, job: &Job, action: JobAction, target: &JobTarget) -> Step<()> {
+    fn postpone(&mut self, job: &Job, action: JobAction, target: &JobTarget) -> RuleResult<()> {
         let mut next = job.clone();
         next.outage = target.outage;
         let start_at = match target.delay.max(self.outage_pause(&next)) {
@@ -170,7 +171,12 @@ impl Transaction<'_> {
 
     /// Applies an action, and aborts the handler if that ends its attempt early. Returns whether the job was in a state
     /// that allows the action.
-    pub(crate) fn transition(&mut self, job: &Job, action: JobAction, output: Option<&str>) -> Step<bool> {
+    pub(crate) fn transition(
+        &mut self,
+        job: &Job,
+        action: JobAction,
+        output: Option<&str>,
+    ) -> RuleResult<bool> {
         let Some(reason) = AbortReason::of(action).filter(|_| job.state() == JobState::Active) else {
             return self.transition_by_holder(job, action, output);
         };
@@ -189,7 +195,7 @@ impl Transaction<'_> {
         job: &Job,
         action: JobAction,
         output: Option<&str>,
-    ) -> Step<bool> {
+    ) -> RuleResult<bool> {
         let state = job.state();
         let allowed = match action {
             JobAction::Complete | JobAction::Release | JobAction::Touch => state == JobState::Active,
@@ -234,7 +240,7 @@ impl Transaction<'_> {
 
     /// Fails an attempt. The job is retried if it has retries left and its policy allows another job in that state.
     /// Returns `false` if it cannot even be failed, because another job holds its FIFO key.
-    pub(crate) fn fail(&mut self, job: &Job, error: Option<&str>) -> Step<bool> {
+    pub(crate) fn fail(&mut self, job: &Job, error: Option<&str>) -> RuleResult<bool> {
         self.note_if_timed_out(job);
         let job = &mut job.clone();
         let is_refunded = self.count_failed_attempt(job, error);
@@ -256,7 +262,7 @@ impl Transaction<'_> {
     }
 
     /// Retries a job without using an attempt. As in a release, a newer job supersedes it if its policy leaves no place.
-    fn refund(&mut self, job: &Job, error: Option<&str>) -> Step<()> {
+    fn refund(&mut self, job: &Job, error: Option<&str>) -> RuleResult<()> {
         let failed = job.with_failure(error);
         let mut next = self.retried(&failed);
         next.delivery.delivery_count = job.retry_count();
@@ -274,7 +280,8 @@ impl Transaction<'_> {
     fn retried(&self, job: &Job) -> Job {
         let delay = self.retry_delay(job, job.retry_count().saturating_sub(job.row.backoff_from));
         let delay = delay.max(self.outage_pause(job).unwrap_or_default().duration());
-        let (mut next, start_at) = (job.clone(), self.core.jump.end(self.now, delay));
+        let mut next = job.clone();
+        let start_at = self.core.jump.end(self.now, delay);
         next.end_resumption();
         next.edit().retrying = true;
         self.start(&mut next, start_at);
@@ -302,7 +309,7 @@ impl Transaction<'_> {
 
     /// Returns an active job to its queue without using an attempt. If a newer job has taken its place under the
     /// policy, it waits as a retry. If that place is taken too, the newer job supersedes it.
-    pub(super) fn release(&mut self, job: &Job) -> Step<()> {
+    pub(super) fn release(&mut self, job: &Job) -> RuleResult<()> {
         if job.row.stopping {
             return self.end(job, End::Cancelled(None)).map(drop);
         }
@@ -333,7 +340,7 @@ impl Transaction<'_> {
     }
 
     /// Saves a job that is queued again. If its policy has no place for it but a call needs its own result, it waits.
-    fn save_or_wait(&mut self, job: &Job, mut next: Job) -> Step<Option<Refusal>> {
+    fn save_or_wait(&mut self, job: &Job, mut next: Job) -> RuleResult<Option<Refusal>> {
         let Some(refusal) = self.save(Some(job), Some(&next))? else { return Ok(None) };
         if !self.needs_own_run(job, refusal)? {
             return Ok(Some(refusal));
@@ -343,19 +350,19 @@ impl Transaction<'_> {
     }
 
     /// Cancels a job in favour of the one that has its place under the policy.
-    fn give_way(&mut self, job: &Job, refusal: Refusal) -> Step<()> {
+    fn give_way(&mut self, job: &Job, refusal: Refusal) -> RuleResult<()> {
         self.share_with_sender(job, refusal)?;
         self.supersede(job, refusal.existing)
     }
 
     /// Cancels a job whose work a newer one does.
-    fn supersede(&mut self, job: &Job, existing: JobId) -> Step<()> {
+    fn supersede(&mut self, job: &Job, existing: JobId) -> RuleResult<()> {
         let newer = self.identify(&job.queue, existing)?;
         self.supersede_by(job, newer)
     }
 
     /// As [`Self::supersede`], for a newer job that may not be stored yet.
-    pub(super) fn supersede_by(&mut self, job: &Job, newer: JobIdentity) -> Step<()> {
+    pub(super) fn supersede_by(&mut self, job: &Job, newer: JobIdentity) -> RuleResult<()> {
         let existing = newer.id;
         let message = format!("superseded by job {existing}, which has the same key");
         let reason =
@@ -364,11 +371,12 @@ impl Transaction<'_> {
     }
 
     /// Resumes a cancelled job or retries a failed one.
-    fn requeue(&mut self, job: &Job) -> Step<()> {
+    fn requeue(&mut self, job: &Job) -> RuleResult<()> {
         if let Some(refusal) = self.debounce_conflict(job)? {
             return Err(Stop::Rejected(Rejection::JobConflict(job.row.id, refusal)));
         }
-        let (mut next, has_failed) = (job.clone(), job.state() == JobState::Failed);
+        let mut next = job.clone();
+        let has_failed = job.state() == JobState::Failed;
         next.redeclare();
         let row = next.edit();
         row.behind = self.is_behind(job)?;
@@ -394,7 +402,7 @@ impl Transaction<'_> {
         self.core.jump.start(self.now, job.row.settings.heartbeat.map_or(Duration::ZERO, Span::duration))
     }
 
-    fn touch(&mut self, job: &Job) -> Step<()> {
+    fn touch(&mut self, job: &Job) -> RuleResult<()> {
         let mut next = job.clone();
         next.edit().heartbeat_at = Some(self.now);
         next.edit().outage_graces = 0;

@@ -145,7 +145,8 @@ pub fn downsample(samples: &[Arc<Sample>], width: Span, aggregate: Aggregate) ->
 
 fn merge(at: Timestamp, samples: &[&Sample], aggregate: Aggregate) -> Sample {
     let gauge = |field: fn(&Gauges) -> u64| {
-        let (values, count) = (samples.iter().map(|sample| field(&sample.gauges)), samples.len() as u64);
+        let values = samples.iter().map(|sample| field(&sample.gauges));
+        let count = samples.len() as u64;
         match aggregate {
             Aggregate::Average => (values.sum::<u64>() + count / 2) / count,
             Aggregate::Max => values.max().unwrap_or_default(),
@@ -153,12 +154,12 @@ fn merge(at: Timestamp, samples: &[&Sample], aggregate: Aggregate) -> Sample {
         }
     };
     let gauges = Gauges {
-        queued: gauge(|own| own.queued),
-        deferred: gauge(|own| own.deferred),
-        ready: gauge(|own| own.ready),
-        active: gauge(|own| own.active),
-        failed: gauge(|own| own.failed),
-        total: gauge(|own| own.total),
+        queued: gauge(|sample| sample.queued),
+        deferred: gauge(|sample| sample.deferred),
+        ready: gauge(|sample| sample.ready),
+        active: gauge(|sample| sample.active),
+        failed: gauge(|sample| sample.failed),
+        total: gauge(|sample| sample.total),
     };
     let totals = samples.first().map(|newest| newest.totals).unwrap_or_default();
     let mut merged = Sample { at, gauges, totals, ..Sample::default() };
@@ -209,7 +210,9 @@ mod tests {
         let sample = |at, ready| {
             let mut sample =
                 Sample { at: Timestamp::from_millis(at), ready_oldest: Span(ready), ..Sample::default() };
-            (sample.gauges.ready, sample.deltas.created, sample.interval) = (ready, 2, Some(Span(10)));
+            sample.gauges.ready = ready;
+            sample.deltas.created = 2;
+            sample.interval = Some(Span(10));
             sample.run.record(Duration::ZERO);
             Arc::new(sample)
         };

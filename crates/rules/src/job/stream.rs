@@ -13,7 +13,7 @@ pub use row::{ChunkOrigin, ChunkSource, GapReason, Stream, StreamItem, StreamPag
 pub(super) use row::{Offset, digest};
 
 use super::transaction::{Job, Transaction};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::Sequence;
 use crate::job::limits::{CHUNK_BYTES_MAX, CHUNKS_PER_REPORT_MAX, STREAM_PAGE_BYTES, STREAM_SOURCES_MAX};
 use crate::job::request::check::check_bytes;
@@ -130,7 +130,7 @@ impl Appender {
 
 impl Transaction<'_> {
     /// Appends the chunks of a report that is not a repeat. The caller saves the job.
-    pub(super) fn append_chunks(&mut self, job: &mut Job, new: &NewReport) -> Step<()> {
+    pub(super) fn append_chunks(&mut self, job: &mut Job, new: &NewReport) -> RuleResult<()> {
         // Viewers of a finished job have had its last event.
         let has_ended = job.state() > JobState::Active && !planted!(ChunkAfterResult);
         let is_wanted =
@@ -154,7 +154,7 @@ impl Transaction<'_> {
         self.write_stream(job, appender)
     }
 
-    fn open_stream(&mut self, job: &Job) -> Step<Appender> {
+    fn open_stream(&mut self, job: &Job) -> RuleResult<Appender> {
         let stream = job.row.stream.as_deref().cloned().unwrap_or_else(|| Stream {
             run: job.delivery.delivery_count.max(1),
             end: Offset { digest: job.identity_digest(), ..Offset::default() },
@@ -173,7 +173,7 @@ impl Transaction<'_> {
         Ok(appender)
     }
 
-    fn write_stream(&mut self, job: &mut Job, appender: Appender) -> Step<()> {
+    fn write_stream(&mut self, job: &mut Job, appender: Appender) -> RuleResult<()> {
         let Appender { mut stream, sources, has_changed_sources, items } = appender;
         if has_changed_sources {
             let value = (!sources.is_empty()).then_some(JobValue::Sources(sources));
@@ -187,7 +187,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    fn write_items(&mut self, job: &Job, stream: &mut Stream, items: Vec<StreamItem>) -> Step<()> {
+    fn write_items(&mut self, job: &Job, stream: &mut Stream, items: Vec<StreamItem>) -> RuleResult<()> {
         let place = Place::own(job);
         let last = if stream.end.item > 0 { self.stream_page(job, stream.end.page)? } else { None };
         if last.is_none() && stream.end.item > 0 {
@@ -212,7 +212,7 @@ impl Transaction<'_> {
     }
 
     /// Returns `None` beyond the end of the stream, and for a damaged page.
-    pub(super) fn stream_page(&mut self, job: &Job, number: u32) -> Step<Option<Arc<StreamPage>>> {
+    pub(super) fn stream_page(&mut self, job: &Job, number: u32) -> RuleResult<Option<Arc<StreamPage>>> {
         let stream = job.row.stream.as_deref().filter(|stream| number < stream.pages());
         let stored = self.get_large(&Place::own(job).page(number), stream.map_or(0, Stream::page_bytes))?;
         Ok(if let Some(JobValue::Page(page)) = stored { Some(page) } else { None })

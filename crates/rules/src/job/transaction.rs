@@ -15,7 +15,7 @@ use super::damage::DamagedJournals;
 use super::fetch::rate::named::LimitNumber;
 use super::fetch::rate::named::turns::Turn;
 use super::settle::dead_letters::Arrivals;
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::change::{Claim, LeaseKey, RowKey};
 use crate::evidence::Attempt;
 use crate::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
@@ -279,7 +279,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Returns the writes, or the rows to read first. Claims lock out SQL, so they are requested last.
-    pub(super) fn finish(self) -> Step<Writes> {
+    pub(super) fn finish(self) -> RuleResult<Writes> {
         check_reservation(&self)?;
         let lacks_claim = self.claims.iter().any(|key| self.core.lacks(key));
         let needs = if self.needs.is_empty() && lacks_claim { self.claims } else { self.needs };
@@ -302,9 +302,10 @@ impl<'a> Transaction<'a> {
     pub(crate) fn each<I, T>(
         &mut self,
         items: impl IntoIterator<Item = I>,
-        mut work: impl FnMut(&mut Self, I) -> Step<T>,
-    ) -> Step<Vec<T>> {
-        let (mut results, mut halt) = (Vec::new(), None);
+        mut work: impl FnMut(&mut Self, I) -> RuleResult<T>,
+    ) -> RuleResult<Vec<T>> {
+        let mut results = Vec::new();
+        let mut halt = None;
         for item in items {
             match work(self, item) {
                 Ok(result) => results.push(result),
@@ -366,7 +367,7 @@ impl<'a> Transaction<'a> {
         self.writes.deliveries.insert(sequence, row);
     }
 
-    fn lookup<K: KeySpace>(&mut self, key: &K, until: impl FnOnce() -> K) -> Step<Option<JobValue>> {
+    fn lookup<K: KeySpace>(&mut self, key: &K, until: impl FnOnce() -> K) -> RuleResult<Option<JobValue>> {
         let written = K::written(&self.writes).get(key).map(Option::as_ref);
         if let Some(value) = written.or_else(|| K::cached(self.core).get(key)) {
             self.charge.loaded += value.map_or(0, Charge::of);
@@ -376,20 +377,20 @@ impl<'a> Transaction<'a> {
         Err(MISSED)
     }
 
-    pub(crate) fn get(&mut self, key: &impl KeySpace) -> Step<Option<JobValue>> {
+    pub(crate) fn get(&mut self, key: &impl KeySpace) -> RuleResult<Option<JobValue>> {
         self.lookup(key, || key.successor())
     }
 
-    pub(super) fn get_ref(&mut self, key: &impl KeySpace) -> Step<Option<JobRef>> {
+    pub(super) fn get_ref(&mut self, key: &impl KeySpace) -> RuleResult<Option<JobRef>> {
         Ok(self.get(key)?.and_then(|value| value.job()))
     }
 
-    pub(crate) fn count(&mut self, key: &JobKey) -> Step<u64> {
+    pub(crate) fn count(&mut self, key: &JobKey) -> RuleResult<u64> {
         Ok(self.get(key)?.map_or(0, |value| value.count()))
     }
 
     /// Looks up an ID. A miss also reads the gap up to the next ID, so that ascending IDs need no further reads.
-    pub(super) fn find_id(&mut self, queue: QueueNumber, id: JobId) -> Step<Option<JobRef>> {
+    pub(super) fn find_id(&mut self, queue: QueueNumber, id: JobId) -> RuleResult<Option<JobRef>> {
         let key = IndexKey::id(queue, id);
         Ok(self.lookup(&key, || key.end())?.and_then(|value| value.job()))
     }
@@ -400,7 +401,7 @@ impl<'a> Transaction<'a> {
         from: Bound<&K>,
         until: &K,
         ahead: usize,
-    ) -> Step<Option<(K, JobValue)>> {
+    ) -> RuleResult<Option<(K, JobValue)>> {
         if matches!(from, Included(start) | Excluded(start) if start >= until) {
             return Ok(None);
         }
@@ -431,7 +432,7 @@ impl<'a> Transaction<'a> {
         from: Bound<&K>,
         until: &K,
         limit: usize,
-    ) -> Step<Vec<(K, JobValue)>> {
+    ) -> RuleResult<Vec<(K, JobValue)>> {
         let mut found: Vec<(K, JobValue)> = Vec::new();
         while found.len() < limit {
             let from = found.last().map_or(from, |(key, _)| Excluded(key));
@@ -448,13 +449,13 @@ impl<'a> Transaction<'a> {
         prefix: &JobKey,
         after: Option<Sequence>,
         limit: usize,
-    ) -> Step<Vec<JobRef>> {
+    ) -> RuleResult<Vec<JobRef>> {
         let after = after.map(|order| prefix.at(order));
         let found = self.scan(after.as_ref().map_or(Included(prefix), Excluded), &prefix.end(), limit)?;
         Ok(found.iter().filter_map(|(_, value)| value.job()).collect())
     }
 
-    pub(super) fn first_ref(&mut self, prefix: &JobKey) -> Step<Option<JobRef>> {
+    pub(super) fn first_ref(&mut self, prefix: &JobKey) -> RuleResult<Option<JobRef>> {
         Ok(self.first(Included(prefix), &prefix.end(), READ_AHEAD)?.and_then(|(_, value)| value.job()))
     }
 
@@ -464,7 +465,7 @@ impl<'a> Transaction<'a> {
         self.writes.deliveries.get(&sequence).or_else(cached).map(Option::as_ref)
     }
 
-    pub(crate) fn delivery(&mut self, sequence: Sequence) -> Step<Option<DeliveryRow>> {
+    pub(crate) fn delivery(&mut self, sequence: Sequence) -> RuleResult<Option<DeliveryRow>> {
         if let Some(row) = self.known_delivery(sequence) {
             return Ok(row.cloned());
         }
@@ -472,21 +473,21 @@ impl<'a> Transaction<'a> {
         Err(MISSED)
     }
 
-    pub(crate) fn row(&mut self, job: JobRef) -> Step<Option<Arc<JobRow>>> {
+    pub(crate) fn row(&mut self, job: JobRef) -> RuleResult<Option<Arc<JobRow>>> {
         Ok(self.delivery(job.delivery)?.and_then(|row| row.job))
     }
 
-    pub(super) fn load(&mut self, queue: &Arc<JobQueueRow>, job: JobRef) -> Step<Option<Job>> {
+    pub(super) fn load(&mut self, queue: &Arc<JobQueueRow>, job: JobRef) -> RuleResult<Option<Job>> {
         Ok(self.delivery(job.delivery)?.and_then(|row| Job::of(queue, row)))
     }
 
     /// Returns the job with an ID, even if it has expired and awaits deletion.
-    pub(super) fn load_stored(&mut self, queue: &Arc<JobQueueRow>, id: JobId) -> Step<Option<Job>> {
+    pub(super) fn load_stored(&mut self, queue: &Arc<JobQueueRow>, id: JobId) -> RuleResult<Option<Job>> {
         self.find_id(queue.queue, id)?.map_or(Ok(None), |found| self.load(queue, found))
     }
 
     /// Returns the job with an ID, unless its retention has ended.
-    pub(super) fn load_id(&mut self, queue: &Arc<JobQueueRow>, id: JobId) -> Step<Option<Job>> {
+    pub(super) fn load_id(&mut self, queue: &Arc<JobQueueRow>, id: JobId) -> RuleResult<Option<Job>> {
         Ok(self.load_stored(queue, id)?.filter(|job| !self.has_expired(job)))
     }
 

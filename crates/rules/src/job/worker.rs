@@ -86,8 +86,9 @@ impl Worker {
 pub enum WorkerCommand {
     /// Releases the jobs of a worker's fetches with these numbers, and refuses those fetches if they arrive later.
     Abandon(WorkerId, Vec<u64>),
-    /// Lists up to this many workers, of one queue or all, after the given ID.
-    List(Option<Box<str>>, Option<WorkerId>, usize),
+    /// Lists up to `limit` workers, of one queue or all, after `after`, by ID.
+    #[allow(missing_docs, reason = "the variant's comment covers its fields")]
+    List { queue: Option<Box<str>>, after: Option<WorkerId>, limit: usize },
     /// Waits until a queue has work.
     Watch(Watch),
 }

@@ -63,7 +63,8 @@ impl Browsing {
     }
 
     fn scan(&self, limit: usize) -> Scan {
-        let (queue, state) = (self.source.queue, self.browse.state);
+        let queue = self.source.queue;
+        let state = self.browse.state;
         let ready = self.after.and_then(|after| match after {
             Cursor::Ready(key) => Some(key),
             Cursor::Due(_) => None,

@@ -104,7 +104,8 @@ impl Core {
 
     fn wait(&mut self, number: QueueNumber, id: WaiterId, waiter: Waiter, overdue: bool) {
         let Some(queue) = self.queues.get_mut(&number) else { return };
-        let (deadline, pushes) = (waiter.deadline, waiter.reading.pushes);
+        let deadline = waiter.deadline;
+        let pushes = waiter.reading.pushes;
         queue.waiters.add(id, waiter);
         self.pushes_waiting += usize::from(pushes);
         self.waiting_in.insert(id, number);
@@ -332,7 +333,8 @@ impl Core {
         }
         if let Some(queue) = self.queues.get_mut(&number) {
             queue.counters.total_delivered += u64::try_from(grants.len()).unwrap_or(0);
-            let (leased, limit) = (queue.counters.leased, queue.leased_limit());
+            let leased = queue.counters.leased;
+            let limit = queue.leased_limit();
             assert!(
                 grants.is_empty() || leased <= limit,
                 "{leased} leases held after a grant, limit {limit}"

@@ -31,7 +31,8 @@ impl Core {
         }
         check_messages(&moves.messages)?;
         self.demand_messages(&moves.messages)?;
-        let (mut moved, mut skipped) = (Vec::new(), Vec::new());
+        let mut moved = Vec::new();
+        let mut skipped = Vec::new();
         for message in distinct(&moves.messages) {
             let row = self.shown(number, message, stamp.now).filter(|row| is_dead_letter(row)).cloned();
             let target = row.as_ref().and_then(|row| to.or_else(|| self.home(row)));

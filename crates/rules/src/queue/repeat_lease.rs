@@ -7,7 +7,7 @@
 //! response that could not be written has its leases revoked.
 
 use crate::apply::idempotency::{call_key, check_key, window_max};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::change::RowKey;
 use crate::command::Idempotency;
 use crate::outcome::Outcome;
@@ -29,10 +29,11 @@ pub struct RepeatLease {
 }
 
 impl Core {
-    pub(crate) fn repeat_lease(&mut self, repeat: &RepeatLease, stamp: &Stamp) -> Step<Outcome> {
+    pub(crate) fn repeat_lease(&mut self, repeat: &RepeatLease, stamp: &Stamp) -> RuleResult<Outcome> {
         let RepeatLease { idempotency, queue, granted } = repeat;
         check_key(&idempotency.key)?;
-        let (key, digest) = (call_key(idempotency), idempotency.digest);
+        let key = call_key(idempotency);
+        let digest = idempotency.digest;
         let earlier = match self.remembered(&key, digest, stamp)? {
             Some(DedupRow { answer: Remembered::Leased(leases), .. }) => &leases[..],
             _ => &[],

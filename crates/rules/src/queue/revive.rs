@@ -24,13 +24,15 @@ impl Core {
         self.refuse_job_queue(&revive.queue)?;
         let Some(queue) = self.queues.get(&number) else { return Ok(nothing()) };
         if let AtLimit::MoveTo { queue: to, .. } = &queue.row.spec.at_limit {
-            let (queue, to) = (revive.queue.clone(), to.clone());
+            let queue = revive.queue.clone();
+            let to = to.clone();
             return Err(Rejection::DeadLettersElsewhere { queue, to }.into());
         }
         check_messages(&revive.messages)?;
         self.demand_messages(&revive.messages)?;
         self.demand_progress(number, &revive.messages)?;
-        let (mut revived, mut skipped) = (Vec::new(), Vec::new());
+        let mut revived = Vec::new();
+        let mut skipped = Vec::new();
         for message in distinct(&revive.messages) {
             let row = self.shown_to(number, message, stamp.now);
             if let Some(row) = row.filter(|row| row.state == DeliveryState::Dead).cloned() {

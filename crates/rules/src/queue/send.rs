@@ -56,7 +56,8 @@ impl Core {
         held.remove(freed);
         held.add(self.fan_outs.pending());
         let mut more = Totals::default();
-        let (mut copies, mut operations) = (0, 0);
+        let mut copies = 0;
+        let mut operations = 0;
         let mut keys = BTreeSet::new();
         for plan in plans {
             let SendPlan::Fresh { queue, send } = plan else { continue };
@@ -83,7 +84,8 @@ impl Core {
         let exceeds = |held: u64, more: u64, limit: u64| more > 0 && held.saturating_add(more) > limit;
         let CoreSettings { messages, bytes, .. } = self.settings;
         if exceeds(held.messages, more.messages, messages) {
-            let (held, more) = (held.messages, more.messages);
+            let held = held.messages;
+            let more = more.messages;
             return Err(Rejection::MessageLimit { held, more, limit: messages });
         }
         if exceeds(held.bytes, more.bytes, bytes) {
@@ -228,7 +230,8 @@ pub(crate) fn check_message(
     settings: &CoreSettings,
     form: Form,
 ) -> Result<(), Rejection> {
-    let (spec, is_log) = (&queue.spec, queue.role.is_log());
+    let spec = &queue.spec;
+    let is_log = queue.role.is_log();
     if is_log && message.priority != 0 {
         return Err(Rejection::out_of_range("priority", message.priority, "0: a topic has no priorities"));
     }

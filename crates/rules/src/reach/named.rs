@@ -46,7 +46,7 @@ impl Reach {
         match command {
             C::Evidence(command) => self.check_evidence(command),
             C::Job(command) => self.check_job_command(command),
-            C::Worker(WorkerCommand::List(queue, ..)) => self.check_all(queue),
+            C::Worker(WorkerCommand::List { queue, .. }) => self.check_all(queue),
             C::Worker(WorkerCommand::Watch(watch)) => {
                 self.check_all(watch.queues.iter().map(|own| &own.queue))
             }
@@ -113,30 +113,30 @@ impl Reach {
     fn check_job_command(&self, command: &JobCommand) -> Checked {
         use JobCommand as C;
         match command {
-            C::BlockedKeys(queue, ..)
+            C::BlockedKeys { queue, .. }
             | C::Children(queue, _)
-            | C::DeleteSchedule(queue, _)
+            | C::DeleteSchedule { queue, .. }
             | C::Fetch(queue, _)
             | C::Find(queue, _)
             | C::GetQueue(queue)
-            | C::GroupWaits(queue, _)
-            | C::CloseBreaker(queue, _)
-            | C::Hold(queue, _)
-            | C::HoldGroup(queue, ..)
-            | C::HoldLimitOf(queue, _)
-            | C::Linger(queue, ..)
-            | C::ListGroups(queue, ..)
-            | C::PauseSchedule(queue, ..)
+            | C::GroupWaits { queue, .. }
+            | C::CloseBreaker { queue, .. }
+            | C::Hold { queue, .. }
+            | C::HoldGroup { queue, .. }
+            | C::HoldLimitOf { queue, .. }
+            | C::Linger { queue, .. }
+            | C::ListGroups { queue, .. }
+            | C::PauseSchedule { queue, .. }
             | C::Purge(queue, _)
-            | C::Related(queue, ..)
+            | C::Related { queue, .. }
             | C::Report(queue, _)
-            | C::Samples(queue, ..)
+            | C::Samples { queue, .. }
             | C::Settle(queue, _)
             | C::Signal(queue, _)
-            | C::Steps(queue, ..)
+            | C::Steps { queue, .. }
             | C::StoreSteps(queue, _)
-            | C::Wait(queue, ..)
-            | C::Wake(queue, ..) => self.check(queue),
+            | C::Wait { queue, .. }
+            | C::Wake { queue, .. } => self.check(queue),
             C::AddToBatch(_, add) => self.check_members(add),
             C::AwaitBacklogs(queues) => self.check_all(queues),
             C::Call(queue, call) => {
@@ -147,21 +147,22 @@ impl Reach {
             C::CreateBatch(new, add) => {
                 self.check_job(&new.queue, &new.job.options).and(self.check_members(add))
             }
-            C::CreateQueue(queue, _, change) | C::UpdateQueue(queue, change) => {
+            C::CreateQueue { queue, settings: change, .. } | C::UpdateQueue(queue, change) => {
                 self.check_change(queue, change)
             }
             C::Declare(declare) => self.check_declare(declare),
-            C::DeleteLimit(name) | C::GetLimit(name) | C::HoldLimit(name, ..) | C::PutLimit(name, _) => {
-                self.check_limit(name)
-            }
+            C::DeleteLimit(name)
+            | C::GetLimit(name)
+            | C::HoldLimit { limit: name, .. }
+            | C::PutLimit(name, _) => self.check_limit(name),
             C::Flow(jobs) => jobs.iter().try_for_each(|own| self.check_job(&own.queue, &own.job.options)),
-            C::Follow(jobs, ..) => self.check_all(jobs.iter().map(|job| &job.queue)),
-            C::ListSchedules(queue, ..) => self.check_all(queue),
-            C::Publish(_, job, _) => self.check_options(&job.options),
+            C::Follow { jobs, .. } => self.check_all(jobs.iter().map(|job| &job.queue)),
+            C::ListSchedules { queue, .. } => self.check_all(queue),
+            C::Publish { job, .. } => self.check_options(&job.options),
             C::PutSchedule(queue, schedule) => self.check_job(queue, &schedule.job.options),
             C::Redrive(queue, redrive) => self.check(queue).and(self.check_all(&redrive.destination)),
             C::Search(search) => self.check_all(&search.queue),
-            C::Send(queue, jobs) | C::SendAfter(queue, jobs, _) => {
+            C::Send(queue, jobs) | C::SendAfter { queue, jobs, .. } => {
                 self.check(queue)?;
                 jobs.iter().try_for_each(|job| self.check_options(&job.options))
             }
@@ -172,10 +173,10 @@ impl Reach {
             | C::FirstFlows(_)
             | C::GetBatch(_)
             | C::GetFlow(_)
-            | C::ListBatches(..)
+            | C::ListBatches { .. }
             | C::ListLimits
-            | C::ListQueues(..) => Ok(()),
-            C::Subscribe(..) | C::Supervise(_) => self.refuse(),
+            | C::ListQueues { .. } => Ok(()),
+            C::Subscribe { .. } | C::Supervise(_) => self.refuse(),
         }
     }
 

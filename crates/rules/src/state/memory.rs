@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::command::WaiterId;
 use crate::id::CommitSequence;
 use crate::job::limits::PAGE_BYTES;
@@ -95,7 +95,7 @@ impl Memory {
     }
 
     /// Gives the payer a share of this size, or stops it.
-    pub(crate) fn acquire(&mut self, bytes: u64) -> Step<()> {
+    pub(crate) fn acquire(&mut self, bytes: u64) -> RuleResult<()> {
         let Some(task) = self.payer.filter(|_| !planted!(MemoryNotCharged)) else { return Ok(()) };
         let held = self.shares.get(&task).copied();
         if bytes <= held.unwrap_or(0) + self.limits.exempt_bytes {

@@ -231,7 +231,8 @@ impl Core {
         }
         let mut in_logs = Vec::new();
         for row in page.deliveries.into_iter().take_while(|row| row.expires_at <= now) {
-            let (sequence, queue) = (row.sequence, row.queue);
+            let sequence = row.sequence;
+            let queue = row.queue;
             self.rows.admit(sequence, Some(row));
             let current = self.rows.live(sequence).filter(|row| row.expires_at <= now);
             in_logs.extend(current.and_then(|row| self.place_in_log(row)));
@@ -289,7 +290,8 @@ impl Core {
     pub(super) fn absorb_owed(&mut self, page: Page, stamp: &Stamp) {
         self.sweeps.owed_scanning = false;
         let Some(owed) = self.sweeps.owed.front_mut() else { return };
-        let (number, kind) = (owed.queue, owed.kind);
+        let number = owed.queue;
+        let kind = owed.kind;
         if page.end {
             owed.states.remove(0);
             owed.after_ready = None;

@@ -240,7 +240,8 @@ impl Tasks {
     /// Returns the resumed direct commands that `admit` accepts, and queues the other tasks first. Each task thus gets
     /// one turn per batch.
     pub(crate) fn resume(&mut self, mut admit: impl FnMut(&Command) -> bool) -> Vec<Task> {
-        let (mut admitted, mut queued) = (Vec::new(), Vec::new());
+        let mut admitted = Vec::new();
+        let mut queued = Vec::new();
         for task in std::mem::take(&mut self.resumed) {
             match self.direct_command(task).map(&mut admit) {
                 Some(true) => admitted.push(task),

@@ -104,7 +104,8 @@ impl TimedSweep {
     /// Finishes a read, given the keys of its page. The caller removes the rows that expire up to `now`.
     pub(crate) fn end(&mut self, page: &Page, keys: impl Iterator<Item = DueKey>, now: Timestamp) {
         self.scanning = false;
-        let (mut last, mut first_left) = (None, None);
+        let mut last = None;
+        let mut first_left = None;
         for key in keys {
             if key.due_at > now {
                 first_left = Some(key);

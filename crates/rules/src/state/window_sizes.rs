@@ -82,7 +82,8 @@ impl Core {
     }
 
     fn cut_windows_of(&mut self, number: QueueNumber) {
-        let (entries, settled) = (self.window_size(number), self.rows.settled);
+        let entries = self.window_size(number);
+        let settled = self.rows.settled;
         let is_unsettled = |row: &Resident| row.touched || row.changed_in > settled;
         let Some(queue) = self.queues.get_mut(&number) else { return };
         let mut cut = Vec::new();

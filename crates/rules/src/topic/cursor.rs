@@ -67,7 +67,8 @@ impl Cursor {
     /// Returns the change that adds an offset, merging it with adjacent runs.
     pub(crate) fn run_with(&self, number: LogNumber) -> RunChange {
         let mut change = RunChange::default();
-        let (mut first, mut last) = (number, number);
+        let mut first = number;
+        let mut last = number;
         if let Some((before, until)) = self.runs.range(..number).next_back()
             && until.0 + 1 >= number.0
         {

@@ -243,7 +243,8 @@ impl Core {
         let size = lane.cursor.map_or(1, |cursor| self.window_size(cursor));
         let limit = self.page_rows(false).min(share).min(size);
         let Some(state) = lane.cursor.and_then(|cursor| self.queues.get_mut(&cursor)) else { return };
-        let (number, position) = (state.number(), state.counters.position);
+        let number = state.number();
+        let position = state.counters.position;
         let Some(cursor) = state.cursor_mut() else { return };
         if cursor.scanning {
             return;

@@ -74,8 +74,8 @@ impl Core {
         });
         let grants: Vec<_> = grants.collect();
         if !waiter.reading.look {
-            let (leased, limit) =
-                (self.group_leased(number), self.queues.get(&number).map(|group| self.group_limit(group)));
+            let leased = self.group_leased(number);
+            let limit = self.queues.get(&number).map(|group| self.group_limit(group));
             assert!(
                 grants.is_empty() || Some(leased) <= limit,
                 "{leased} leases held after a grant, limit {limit:?}"

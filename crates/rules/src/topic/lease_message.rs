@@ -139,7 +139,8 @@ impl Core {
 
     /// Picks a group's existing delivery for redelivery, if it is ready or due.
     fn take_again(&mut self, own: DeliveryRow, stamp: &Stamp) -> Result<Picked, Stop> {
-        let (message, sequence) = (own.message_id(), own.sequence);
+        let message = own.message_id();
+        let sequence = own.sequence;
         if own.state == DeliveryState::Leased {
             if own.due_at > stamp.now {
                 return Err(Rejection::MessageLeased { message, until: own.due_at }.into());

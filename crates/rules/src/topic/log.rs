@@ -182,7 +182,8 @@ impl Log {
 
     /// Returns the segments written and the keys of those removed since the last call.
     pub(crate) fn take_touched(&mut self, log: QueueNumber) -> (Vec<SegmentRow>, Vec<(QueueNumber, u64)>) {
-        let (mut put, mut removed) = (Vec::new(), Vec::new());
+        let mut put = Vec::new();
+        let mut removed = Vec::new();
         for index in std::mem::take(&mut self.touched) {
             match self.segments.get(&index) {
                 Some(live) => put.push(SegmentRow { log, index, live: *live }),
@@ -214,7 +215,8 @@ mod tests {
         for first in edges {
             for last in edges {
                 let counted = numbers.iter().filter(|number| (first..=last).contains(*number)).count() as u64;
-                let (first, last) = (LogNumber(first), LogNumber(last));
+                let first = LogNumber(first);
+                let last = LogNumber(last);
                 assert_eq!(log.live_within(first, last), counted, "{first} to {last}");
                 assert_eq!(log.any_within(first, last), counted > 0, "{first} to {last}");
             }

@@ -109,7 +109,8 @@ impl Core {
     /// Continues the oldest fan-outs, up to the batch's allowance.
     pub(crate) fn continue_fan_outs(&mut self) {
         while let Some(oldest) = self.fan_outs.oldest() {
-            let (entered, most) = (oldest.entered, self.copies_allowed(oldest.size_bytes));
+            let entered = oldest.entered;
+            let most = self.copies_allowed(oldest.size_bytes);
             // The store can only copy a message that an earlier commit has written.
             if most == 0
                 || self.space_exhausted

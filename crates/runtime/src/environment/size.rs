@@ -61,12 +61,12 @@ fn job_command_bytes(command: &JobCommand) -> usize {
             declare.queues.iter().map(|queue| (1 + queue.tasks.len()) * JOB_BYTES).sum()
         }
         JobCommand::Flow(jobs) => jobs.iter().map(|flow| job(&flow.job)).sum(),
-        JobCommand::Follow(jobs, _) => {
+        JobCommand::Follow { jobs, .. } => {
             jobs.iter().map(|job| size_of_val(job) + job.queue.len() + text(&job.after)).sum()
         }
-        JobCommand::Publish(_, new, _) => job(new),
+        JobCommand::Publish { job: new, .. } => job(new),
         JobCommand::Report(_, new) => report(new),
-        JobCommand::Send(_, jobs) | JobCommand::SendAfter(_, jobs, _) => jobs.iter().map(job).sum(),
+        JobCommand::Send(_, jobs) | JobCommand::SendAfter { jobs, .. } => jobs.iter().map(job).sum(),
         JobCommand::Settle(_, settle) => text(&settle.output) + settle.jobs.iter().map(target).sum::<usize>(),
         JobCommand::Signal(_, signal) => JOB_BYTES + signal.data.as_deref().map_or(0, str::len),
         JobCommand::StoreSteps(_, steps) => {
@@ -87,6 +87,6 @@ mod tests {
     #[test]
     fn a_poll_counts_its_jobs_and_their_cursors() {
         let job = FollowedJob { after: Some("0".repeat(60).into()), ..FollowedJob::default() };
-        assert!(job_command_bytes(&JobCommand::Follow(vec![job; 10], Span::ZERO)) > 600);
+        assert!(job_command_bytes(&JobCommand::Follow { jobs: vec![job; 10], wait: Span::ZERO }) > 600);
     }
 }

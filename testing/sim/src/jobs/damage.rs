@@ -61,7 +61,8 @@ impl Simulation for World {
         self.run_until_idle()?;
         self.call(fetch(100))?;
         let ids: Vec<_> = self.jobs().map(|job| job.row.id).collect();
-        ids.into_iter().try_for_each(|id| self.call(JobCommand::Steps(QUEUE.into(), id, 0)))?;
+        ids.into_iter()
+            .try_for_each(|id| self.call(JobCommand::Steps { queue: QUEUE.into(), job: id, from: 0 }))?;
         let left = self.jobs().find(|job| job.state() == JobState::Active && is_damaged(&self.stored, job));
         demand!(left.is_none(), "a damaged job can still run: {left:?}");
         demand!(self.calls.is_empty(), "{:?} get no response", self.calls);
@@ -194,7 +195,11 @@ impl World {
             change.options.retry_limit = Some(1_000);
             change.options.retention = Some(Span::seconds(365 * 86_400));
             change.options.delete_after = Some(Span::ZERO);
-            self.call(JobCommand::CreateQueue(name.into(), Policy::Standard, change.into()))?;
+            self.call(JobCommand::CreateQueue {
+                queue: name.into(),
+                policy: Policy::Standard,
+                settings: change.into(),
+            })?;
         }
         self.call(JobCommand::Send(QUEUE.into(), vec![NewJob::default(); JOBS]))?;
         self.call(fetch(JOBS))?;
@@ -226,7 +231,7 @@ impl World {
         let Some(job) = random.pick(&jobs) else { return fetch(1) };
         let id = job.row.id;
         match random.below(13) {
-            0 => JobCommand::Steps(QUEUE.into(), id, 0),
+            0 => JobCommand::Steps { queue: QUEUE.into(), job: id, from: 0 },
             1 => JobCommand::StoreSteps(QUEUE.into(), jobs.iter().map(|job| pay(job, "2")).collect()),
             2 => {
                 let wait =

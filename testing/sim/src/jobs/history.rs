@@ -167,7 +167,7 @@ impl Commit<'_> {
         let is_stopped = self
             .causes
             .commands()
-            .any(|own| matches!(own, JobCommand::DeleteSchedule(..) | JobCommand::PauseSchedule(..)));
+            .any(|own| matches!(own, JobCommand::DeleteSchedule { .. } | JobCommand::PauseSchedule { .. }));
         let Some(old) = old.filter(|_| !is_stopped && !self.causes.wipes() && !self.causes.has_redrive())
         else {
             return Ok(false);

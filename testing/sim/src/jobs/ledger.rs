@@ -295,7 +295,7 @@ impl Ledger {
         let Outcome::Job(outcome) = outcome else { return Ok(()) };
         match outcome {
             JobOutcome::Sent(sent) => {
-                if let Command::Job(JobCommand::SendAfter(queue, _, after)) = &call.request {
+                if let Command::Job(JobCommand::SendAfter { queue, after, .. }) = &call.request {
                     note("sends without their predecessor", sent.is_empty().into());
                     let follows = self.jobs.contains(&(queue.clone().into(), *after));
                     demand!(follows || sent.is_empty(), "{sent:?} overtook job {after}");

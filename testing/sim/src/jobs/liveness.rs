@@ -33,7 +33,7 @@ impl World {
     fn check_idle(&self, now: Timestamp) -> Verdict {
         let stored = &self.stored;
         for (ticket, call) in &self.calls {
-            if let Command::Job(JobCommand::Wait(queue, id, _)) = &call.request {
+            if let Command::Job(JobCommand::Wait { queue, job: id, .. }) = &call.request {
                 let job = stored.find(queue, *id);
                 demand!(
                     job.is_some_and(|job| job.state() <= JobState::Active),
@@ -92,7 +92,12 @@ impl World {
         demand!(expired.is_none(), "at {now:?}, an expired job is not deleted: {expired:?}");
         let schedules = self.stored.schedules.values();
         let mut requests: Vec<_> = schedules
-            .map(|row| Command::Job(JobCommand::DeleteSchedule(row.queue.clone(), row.spec.key.clone())))
+            .map(|row| {
+                Command::Job(JobCommand::DeleteSchedule {
+                    queue: row.queue.clone(),
+                    key: row.spec.key.clone(),
+                })
+            })
             .collect();
         requests.extend(QUEUES.map(|queue| Command::ResumeQueue { queue: queue.into() }));
         let mut unlimited = Box::<JobQueueChange>::default();

@@ -133,7 +133,11 @@ impl World {
         for name in POOLS.into_iter().chain([DONE]) {
             let mut change = JobQueueChange::default();
             change.options.delete_after = Some(Span::ZERO);
-            self.submit(Command::Job(JobCommand::CreateQueue(name.into(), Policy::Standard, change.into())));
+            self.submit(Command::Job(JobCommand::CreateQueue {
+                queue: name.into(),
+                policy: Policy::Standard,
+                settings: change.into(),
+            }));
         }
         self.rest()?;
         let limit = self.driver.streams.settings.count(1, 5);

@@ -35,7 +35,7 @@ impl Starts {
                 .queues
                 .get(name)
                 .is_some_and(|own| own.queue == queue.queue && own.held_until > Some(after.now()));
-            let is_cleared = causes.commands().any(|own| matches!(own, JobCommand::Hold(_, None)));
+            let is_cleared = causes.commands().any(|own| matches!(own, JobCommand::Hold { until: None, .. }));
             demand!(!was_held || is_cleared || old == new, "{name} started a job while it was held");
             let changes_limits = |command: &JobCommand| {
                 matches!(command, JobCommand::UpdateQueue(own, change)

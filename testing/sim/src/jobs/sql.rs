@@ -47,9 +47,9 @@ pub(super) fn check_read_your_writes(call: &Call, stored: &Stored) -> Verdict {
             JobCommand::Call(..)
             | JobCommand::Fetch(..)
             | JobCommand::Flow(..)
-            | JobCommand::Publish(..)
+            | JobCommand::Publish { .. }
             | JobCommand::Send(..)
-            | JobCommand::SendAfter(..),
+            | JobCommand::SendAfter { .. },
         ) => true,
         _ => false,
     };

@@ -68,7 +68,7 @@ impl Simulation for World {
             change.options.dead_letter = Some(dead_letter);
             change.options.retry_limit = Some(RETRY_LIMIT);
             change.options.expire_in = Some(Span::seconds(60));
-            self.submit(JobCommand::CreateQueue(name.into(), policy, change.into()));
+            self.submit(JobCommand::CreateQueue { queue: name.into(), policy, settings: change.into() });
             self.run_until_idle()?;
         }
         self.upgrade()?;
@@ -130,7 +130,7 @@ impl Simulation for World {
                 let copies = self.journal(id).map(|steps| journals::copies(&steps, signal.data.as_deref()));
                 demand!(copies.is_none_or(|count| count == 1), "{signal:?} is stored {copies:?} times");
             }
-            (JobCommand::Steps(_, id, _), JobOutcome::Steps(Some(page))) => {
+            (JobCommand::Steps { job: id, .. }, JobOutcome::Steps(Some(page))) => {
                 page.steps.iter().try_for_each(|step| self.check_returned(id, step))?;
             }
             (JobCommand::StoreSteps(_, steps), JobOutcome::StepsStored(outcomes)) => {
@@ -294,9 +294,13 @@ impl World {
                 JobCommand::SettleEach(jobs.iter().take(2).map(|own| fail(own.row.id)).collect())
             }
             (2, _) => settle(JobAction::FailTerminal, id, |_| {}),
-            (3..7, _) => JobCommand::Wake(QUEUE.into(), id, random.chance(500).then(|| name.into())),
-            (7, _) => JobCommand::Linger(QUEUE.into(), id, Span(random.below(1_000))),
-            (8..18, _) => JobCommand::Steps(QUEUE.into(), id, 0),
+            (3..7, _) => JobCommand::Wake {
+                queue: QUEUE.into(),
+                job: id,
+                step: random.chance(500).then(|| name.into()),
+            },
+            (7, _) => JobCommand::Linger { queue: QUEUE.into(), job: id, linger: Span(random.below(1_000)) },
+            (8..18, _) => JobCommand::Steps { queue: QUEUE.into(), job: id, from: 0 },
             _ => {
                 let data = format!("\"{name}{}\"", random.below(8));
                 let (data, idempotency_key) = (Some(data.as_str().into()), Some(data.into()));

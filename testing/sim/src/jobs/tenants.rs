@@ -30,10 +30,12 @@ impl Workload {
                 )
             }
             24 => JobCommand::Commit(vec![JobStep::CancelAll(queue)]),
-            25 => JobCommand::GroupWaits(queue, GROUPS.map(Box::from).into()),
-            26..29 => {
-                JobCommand::ListGroups(queue, self.maybe(300, |own| own.group().id), self.one_of(&[1, 10]))
-            }
+            25 => JobCommand::GroupWaits { queue, groups: GROUPS.map(Box::from).into() },
+            26..29 => JobCommand::ListGroups {
+                queue,
+                after: self.maybe(300, |own| own.group().id),
+                limit: self.one_of(&[1, 10]),
+            },
             _ => JobCommand::Fetch(queue, self.fetch()),
         }
     }
@@ -64,7 +66,9 @@ pub(super) fn group_counts(value: &JobValue) -> GroupCounts {
 
 /// Checks a list of groups, given that nothing was committed during its call.
 pub(super) fn check_list(call: &Call, outcome: &JobOutcome, stored: &Stored) -> Verdict {
-    let Command::Job(JobCommand::ListGroups(name, after, limit)) = &call.request else { return Ok(()) };
+    let Command::Job(JobCommand::ListGroups { queue: name, after, limit }) = &call.request else {
+        return Ok(());
+    };
     let prefix = format!("{:08x}/active/", stored.queues[&**name].queue.0);
     let groups = stored.entries.iter().filter_map(|(key, value)| {
         let id = key.strip_prefix(&prefix).filter(|id| Some(*id) > after.as_deref())?;

@@ -137,7 +137,10 @@ impl World {
             change.options.retry_limit = Some(0);
             change.options.heartbeat = Some(heartbeat.map(Span::seconds));
             change.options.expire_in = Some(Span::seconds(expire_in));
-            self.submit(Command::Job(JobCommand::CreateQueue(name.into(), policy, change.into())), None);
+            self.submit(
+                Command::Job(JobCommand::CreateQueue { queue: name.into(), policy, settings: change.into() }),
+                None,
+            );
         }
         self.run_until_idle()?;
         (0..PROCESSES).for_each(|_| self.start_process());

@@ -89,7 +89,7 @@ impl Workload {
     fn create(&mut self, name: &str) -> JobCommand {
         let is_fair = self.has_tenants && name == QUEUES[0];
         let policy = if is_fair { Policy::Standard } else { self.one_of(&Policy::ALL) };
-        JobCommand::CreateQueue(name.into(), policy, self.queue_change(is_fair))
+        JobCommand::CreateQueue { queue: name.into(), policy, settings: self.queue_change(is_fair) }
     }
 
     fn queue_change(&mut self, is_fair: bool) -> Box<JobQueueChange> {
@@ -160,7 +160,11 @@ impl Workload {
             0..15 => JobCommand::Send(queue, self.jobs(now)),
             15..17 => {
                 let known = self.pick_ids(stored, &queue, |_| true).pop().filter(|_| self.random.chance(800));
-                JobCommand::SendAfter(queue, self.jobs(now), known.unwrap_or(JobId(u128::MAX)))
+                JobCommand::SendAfter {
+                    queue,
+                    jobs: self.jobs(now),
+                    after: known.unwrap_or(JobId(u128::MAX)),
+                }
             }
             17..21 => JobCommand::Flow(self.flow(now)),
             21..43 => JobCommand::Fetch(queue, self.fetch()),
@@ -195,10 +199,14 @@ impl Workload {
     /// Holds a queue, pauses a schedule, reports on a job or waits for one.
     fn control(&mut self, stored: &Stored, queue: Box<str>) -> JobCommand {
         match (self.random.below(8), self.held.last().cloned()) {
-            (0, _) => JobCommand::Hold(queue, self.maybe(700, |own| StartTime::After(own.span(10)))),
-            (1, _) => {
-                JobCommand::PauseSchedule(queue, self.one_of(&SCHEDULES).0.into(), self.random.chance(400))
+            (0, _) => {
+                JobCommand::Hold { queue, until: self.maybe(700, |own| StartTime::After(own.span(10))) }
             }
+            (1, _) => JobCommand::PauseSchedule {
+                queue,
+                key: self.one_of(&SCHEDULES).0.into(),
+                is_paused: self.random.chance(400),
+            },
             (2..5, Some(Held { queue, id, lease, .. })) => {
                 let (generation, lines) = (lease.generation, vec![self.text("line")]);
                 JobCommand::Report(
@@ -208,7 +216,7 @@ impl Workload {
             }
             _ => {
                 let ids = self.pick_ids(stored, &queue, |job| job.state() <= JobState::Active);
-                JobCommand::Wait(queue, ids[0], self.span(20))
+                JobCommand::Wait { queue, job: ids[0], wait: self.span(20) }
             }
         }
     }
@@ -293,20 +301,20 @@ impl Workload {
     fn read(&mut self, stored: &Stored, queue: Box<str>, now: Timestamp) -> JobCommand {
         let ids = self.pick_ids(stored, &queue, |_| true);
         match self.random.below(9) {
-            0 => JobCommand::BlockedKeys(queue, None, self.random.size(1, 3)),
+            0 => JobCommand::BlockedKeys { queue, after: None, limit: self.random.size(1, 3) },
             1 => JobCommand::GetQueue(queue),
-            2 => JobCommand::ListQueues(None, 10),
-            3 => JobCommand::ListSchedules(None, None, 10),
+            2 => JobCommand::ListQueues { after: None, limit: 10 },
+            3 => JobCommand::ListSchedules { queue: None, after: None, limit: 10 },
             4 => match stored.find(&queue, ids[0]).and_then(|job| job.row.flow.as_ref()) {
                 Some(flow) if self.random.chance(500) => JobCommand::GetFlow(flow.id),
                 _ => {
                     let page = self.maybe(500, |_| Default::default());
-                    JobCommand::Related(
+                    JobCommand::Related {
                         queue,
-                        ids[0],
-                        self.one_of(&[Relation::Children, Relation::Parents]),
+                        job: ids[0],
+                        relation: self.one_of(&[Relation::Children, Relation::Parents]),
                         page,
-                    )
+                    }
                 }
             },
             5 | 6 => {
@@ -315,7 +323,12 @@ impl Workload {
                 let times: Vec<_> =
                     stored.entries.values().filter_map(time).chain([Timestamp::ZERO]).collect();
                 let from = self.one_of(&times);
-                JobCommand::Samples(queue, from, self.one_of(&[from, now, now]), self.one_of(&[1, 1_000]))
+                JobCommand::Samples {
+                    queue,
+                    from,
+                    to: self.one_of(&[from, now, now]),
+                    limit: self.one_of(&[1, 1_000]),
+                }
             }
             _ => JobCommand::Find(queue, self.find(ids)),
         }
@@ -328,13 +341,17 @@ impl Workload {
                 JobCommand::Purge(queue, self.find(ids))
             }
             1 => JobCommand::PutSchedule(queue.clone(), Box::new(self.schedule(&queue))),
-            2 | 3 => JobCommand::DeleteSchedule(queue, self.one_of(&SCHEDULES).0.into()),
-            4 | 5 => JobCommand::Subscribe(queue, self.one_of(&EVENTS).into(), self.random.chance(800)),
+            2 | 3 => JobCommand::DeleteSchedule { queue, key: self.one_of(&SCHEDULES).0.into() },
+            4 | 5 => JobCommand::Subscribe {
+                queue,
+                event: self.one_of(&EVENTS).into(),
+                is_subscribed: self.random.chance(800),
+            },
             6 | 7 => {
                 let event = self.one_of(&EVENTS).into();
                 let mut job = self.job(now);
                 let seed = job.id.take().filter(|id| !is_reused(*id));
-                JobCommand::Publish(event, Box::new(job), seed)
+                JobCommand::Publish { event, job: Box::new(job), id_seed: seed }
             }
             8 | 9 => {
                 let is_fair = stored.queues.get(&*queue).is_some_and(|row| row.fair);

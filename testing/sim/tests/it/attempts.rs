@@ -15,7 +15,11 @@ const HEARTBEAT: Span = Span::seconds(10);
 fn start_job(server: &mut Server) -> JobTarget {
     let mut change = JobQueueChange::default();
     change.options.heartbeat = Some(Some(HEARTBEAT));
-    server.call(Command::Job(JobCommand::CreateQueue("q".into(), Policy::Standard, change.into())));
+    server.call(Command::Job(JobCommand::CreateQueue {
+        queue: "q".into(),
+        policy: Policy::Standard,
+        settings: change.into(),
+    }));
     server.call(Command::Job(JobCommand::Send("q".into(), vec![NewJob::default()])));
     let mut target = JobTarget::default();
     target.id = server.call(Command::Job(JobCommand::Fetch("q".into(), Fetch::default()))).jobs()[0].row.id;

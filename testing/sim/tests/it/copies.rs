@@ -143,7 +143,11 @@ fn a_long_poll_returns_a_message_of_a_subscription() {
 /// Creates three job queues and leases a job in `work`. Returns the command that moves the job to [`DEAD`].
 fn start_job(server: &mut Server) -> JobCommand {
     for queue in [DEAD, "work", "again"] {
-        server.call(Command::Job(JobCommand::CreateQueue(queue.into(), Policy::Standard, Box::default())));
+        server.call(Command::Job(JobCommand::CreateQueue {
+            queue: queue.into(),
+            policy: Policy::Standard,
+            settings: Box::default(),
+        }));
     }
     let mut job = NewJob::default();
     (job.data, job.options.dead_letter) = (Some(JOB_DATA.into()), Some(Some(DEAD.into())));

@@ -16,7 +16,11 @@ const SIGNALS: u32 = 120;
 
 fn server() -> Server {
     let mut server = Server::uncached(Duration::ZERO);
-    server.call(Command::Job(JobCommand::CreateQueue("q".into(), Policy::Standard, Default::default())));
+    server.call(Command::Job(JobCommand::CreateQueue {
+        queue: "q".into(),
+        policy: Policy::Standard,
+        settings: Default::default(),
+    }));
     server
 }
 
@@ -104,7 +108,11 @@ fn a_rate_limited_fetch_steps_over_the_resumed_jobs_of_a_group_at_once() {
     let mut change = JobQueueChange::default();
     change.rate_limit = Some(Some(RateLimit { max: JOBS as u32, per: Span::seconds(3_600) }));
     change.rate_skips_resumes = true;
-    server.call(Command::Job(JobCommand::CreateQueue("q".into(), Policy::Standard, change.into())));
+    server.call(Command::Job(JobCommand::CreateQueue {
+        queue: "q".into(),
+        policy: Policy::Standard,
+        settings: change.into(),
+    }));
     let mut group = JobGroup::default();
     group.id = "g".into();
     let mut job = NewJob::default();

@@ -11,7 +11,11 @@ use crate::server::Server;
 
 fn server() -> Server {
     let mut server = Server::new(0);
-    server.call(Command::Job(JobCommand::CreateQueue("q".into(), Policy::Standard, Default::default())));
+    server.call(Command::Job(JobCommand::CreateQueue {
+        queue: "q".into(),
+        policy: Policy::Standard,
+        settings: Default::default(),
+    }));
     server
 }
 

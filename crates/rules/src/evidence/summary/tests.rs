@@ -114,7 +114,8 @@ fn a_long_message_leaves_room_for_its_cause_and_is_cut_wherever_its_ids_end() {
             &format!("Error: row {id} of a b c a b (caused by error: deadlock)"),
         );
     }
-    let (long, code) = ("€".repeat(100), "C".repeat(CODE_BYTES_MAX));
+    let long = "€".repeat(100);
+    let code = "C".repeat(CODE_BYTES_MAX);
     let summary =
         summary(&format!("{long}\nCode: {code}\nCaused by: x{long}\nCode: {code}")).expect("a cause");
     assert!(summary.len() <= SUMMARY_BYTES_MAX && summary.ends_with("C])"), "{summary}");
@@ -148,7 +149,8 @@ fn an_exception_group_is_caused_by_its_first_member() {
 #[test]
 fn an_error_with_nothing_to_add_is_unchanged() {
     let cut = format!("{FRAMES}KeyError: 'to'\n\n{FRAMES}");
-    let (command, bare) = (format!("exit code 1\n{FRAMES}KeyError: 'to'"), format!("Stop: \n{FRAMES}Stop"));
+    let command = format!("exit code 1\n{FRAMES}KeyError: 'to'");
+    let bare = format!("Stop: \n{FRAMES}Stop");
     let long = format!("{}\n    at f", "a b ".repeat(100));
     for error in
         ["", "no route", "Error:\n    at f", "[", "no\nCode: not one word", &cut, &command, &bare, &long]

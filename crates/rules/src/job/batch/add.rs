@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 
 use super::offer::Offered;
 use super::{BatchPlace, JobBatchRow, JobBatchState, Verdict};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::limits::{BATCH_QUEUES_MAX, JOBS_MAX, NAME_BYTES_MAX};
 use crate::job::request::check::check_text;
 use crate::job::transaction::{Job, Payload, Transaction};
@@ -90,7 +90,11 @@ fn derived_ids(batch: JobId, adder: Option<JobId>, jobs: &[NewMember]) -> Vec<Op
 }
 
 impl<'a> Transaction<'a> {
-    pub(in crate::job) fn create_batch(&mut self, new: &NewBatch, add: &AddMembers) -> Step<JobOutcome> {
+    pub(in crate::job) fn create_batch(
+        &mut self,
+        new: &NewBatch,
+        add: &AddMembers,
+    ) -> RuleResult<JobOutcome> {
         let queue = self.check_batch_job(&new.queue, &new.job)?;
         check_text("name", new.name.as_deref(), NAME_BYTES_MAX)?;
         let existing = new.job.id.map_or(Ok(None), |id| self.load_stored(queue, id))?;
@@ -136,7 +140,7 @@ impl<'a> Transaction<'a> {
         (job, payload)
     }
 
-    pub(in crate::job) fn add_to_batch(&mut self, id: JobId, add: &AddMembers) -> Step<JobOutcome> {
+    pub(in crate::job) fn add_to_batch(&mut self, id: JobId, add: &AddMembers) -> RuleResult<JobOutcome> {
         check_range("jobs", add.jobs.len(), 0, JOBS_MAX)?;
         let queues = self
             .each(&add.jobs, |transaction, member| transaction.check_batch_job(&member.queue, &member.job))?;
@@ -188,10 +192,8 @@ impl<'a> Transaction<'a> {
         if may_add && let Some(row) = self.edit_batch(id)? {
             row.sealed |= add.seal;
             if row.pending.len() > BATCH_QUEUES_MAX.max(batch.pending.len()) {
-                let (value, limit) = (
-                    format!("in {} queues", row.pending.len()),
-                    format!("at most {BATCH_QUEUES_MAX} queues per batch"),
-                );
+                let value = format!("in {} queues", row.pending.len());
+                let limit = format!("at most {BATCH_QUEUES_MAX} queues per batch");
                 return Err(Rejection::out_of_range("jobs", value, limit).into());
             }
         }
@@ -200,7 +202,7 @@ impl<'a> Transaction<'a> {
         Ok(JobOutcome::Batch(Box::new(self.get_batch(id)?), sent))
     }
 
-    pub(super) fn check_batch_job(&self, name: &str, job: &NewJob) -> Step<&'a Arc<JobQueueRow>> {
+    pub(super) fn check_batch_job(&self, name: &str, job: &NewJob) -> RuleResult<&'a Arc<JobQueueRow>> {
         let queue = self.core.job_queue(name)?;
         job.refuse_debounce_in("a batch")?;
         self.core.check_new_job(queue, job)?;
@@ -208,7 +210,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Checks the member that adds jobs, and returns an ID that it keeps through redrives.
-    fn adder(&mut self, batch: JobId, queue: &str, target: &JobTarget) -> Step<JobId> {
+    fn adder(&mut self, batch: JobId, queue: &str, target: &JobTarget) -> RuleResult<JobId> {
         let job = self.target(self.core.job_queue(queue)?, target)?.filter(|_| target.is_fenced());
         let job = job.ok_or(Rejection::JobStale(target.id))?;
         if job.member_of() != Some(batch) {

@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::transaction::{Job, Transaction};
@@ -20,7 +20,7 @@ impl Job {
 }
 
 impl Core {
-    pub(in crate::job) fn cancel_batch(&mut self, id: JobId, stamp: &Stamp) -> Step<JobOutcome> {
+    pub(in crate::job) fn cancel_batch(&mut self, id: JobId, stamp: &Stamp) -> RuleResult<JobOutcome> {
         let view = self.transact(stamp, |transaction| {
             transaction.mark_cancelled(id).and_then(|()| transaction.get_batch(id))
         })?;
@@ -36,7 +36,7 @@ impl Core {
         call: WaiterId,
         id: JobId,
         stamp: &Stamp,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         let view = self.rehearse(stamp, |transaction| transaction.get_batch(id))?;
         let mut queues = view.row.pending.keys().filter_map(|queue| self.jobs.queues.get(queue));
         if queues.any(|queue| queue.cancelled_batches.contains_key(&id)) {
@@ -45,7 +45,7 @@ impl Core {
         Ok(JobOutcome::Batch(Box::new(view), Vec::new()))
     }
 
-    pub(crate) fn cancel_members(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn cancel_members(&mut self, number: QueueNumber, stamp: &Stamp) -> RuleResult<()> {
         let Some(queue) = self.jobs.queues.get(&number).cloned() else { return Ok(()) };
         let Some((&batch, spans)) = queue.cancelled_batches.first_key_value() else { return Ok(()) };
         let rest = self
@@ -64,7 +64,7 @@ impl Core {
 
 impl Transaction<'_> {
     /// Leaves a batch alone if all of its jobs have finished.
-    fn mark_cancelled(&mut self, id: JobId) -> Step<()> {
+    fn mark_cancelled(&mut self, id: JobId) -> RuleResult<()> {
         let batch = self.get_batch(id)?.row;
         let was_unfinished = self.final_job(&batch)?.map_or(Ok(false), |job| self.cancel_or_stop(&job))?;
         if !batch.cancelled && (was_unfinished || !batch.sealed || batch.counts().pending > 0) {
@@ -76,7 +76,7 @@ impl Transaction<'_> {
     }
 
     /// A job that a SQL transaction is settling cannot be cancelled, but must not run again.
-    pub(in crate::job) fn cancel_or_stop(&mut self, job: &Job) -> Step<bool> {
+    pub(in crate::job) fn cancel_or_stop(&mut self, job: &Job) -> RuleResult<bool> {
         Ok(self.transition(job, JobAction::Cancel, None)? || self.transition(job, JobAction::Stop, None)?)
     }
 
@@ -86,7 +86,7 @@ impl Transaction<'_> {
         queue: &Arc<JobQueueRow>,
         batch: JobId,
         mut spans: Vec<Range<Sequence>>,
-    ) -> Step<Vec<Range<Sequence>>> {
+    ) -> RuleResult<Vec<Range<Sequence>>> {
         let is_done = self.batch(batch)?.is_some_and(|row| row.pending.get(&queue.queue) == Some(&0));
         let Some(span) = spans.first_mut().filter(|_| !is_done) else { return Ok(Vec::new()) };
         let (page, next) = self.step_through(queue.queue, span)?;

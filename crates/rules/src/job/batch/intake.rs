@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::offer::Offered;
 use super::{BatchPlace, JobBatchRow, NewBatch, NewMember};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::limits::BATCH_QUEUES_MAX;
 use crate::job::transaction::{Job, Payload, Transaction};
 use crate::job::{JobId, Refusal, RefusalReason};
@@ -26,7 +26,7 @@ pub struct ExternalBatch {
 }
 
 impl Transaction<'_> {
-    pub(in crate::job) fn take_batch(&mut self, id: JobId, command: &ExternalBatch) -> Step<()> {
+    pub(in crate::job) fn take_batch(&mut self, id: JobId, command: &ExternalBatch) -> RuleResult<()> {
         if let Some(new) = &command.new {
             self.take_final_job(id, new)?;
         }
@@ -42,7 +42,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    fn take_final_job(&mut self, id: JobId, new: &NewBatch) -> Step<()> {
+    fn take_final_job(&mut self, id: JobId, new: &NewBatch) -> RuleResult<()> {
         let Ok(queue) = self.check_batch_job(&new.queue, &new.job) else {
             self.keep_unsendable(&new.queue, &new.job);
             return Ok(());
@@ -57,7 +57,7 @@ impl Transaction<'_> {
         self.admit(&job, &payload).map(drop)
     }
 
-    fn take_member(&mut self, id: JobId, batch: Option<&JobBatchRow>, member: &NewMember) -> Step<()> {
+    fn take_member(&mut self, id: JobId, batch: Option<&JobBatchRow>, member: &NewMember) -> RuleResult<()> {
         let latest = self.batch(id)?;
         let queue = self.check_batch_job(&member.queue, &member.job).ok().filter(|queue| {
             latest.is_none_or(|row| {
@@ -86,7 +86,7 @@ impl Transaction<'_> {
 
     /// Cancels a job whose batch is closed or gone. Unless that was sealed, the job is stored as a member, whose place
     /// a repeated upload can take.
-    fn take_latecomer(&mut self, id: JobId, mut job: Job, payload: &Payload) -> Step<()> {
+    fn take_latecomer(&mut self, id: JobId, mut job: Job, payload: &Payload) -> RuleResult<()> {
         let batch = self.batch(id)?;
         let other = self.load_stored(&job.queue, job.row.id)?;
         let is_member = match &other {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::{BatchPlace, JobBatchRow, NewMember};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::id::QueueNumber;
 use crate::job::settle::end::End;
 use crate::job::transaction::{Job, Payload, Transaction};
@@ -63,7 +63,7 @@ impl Transaction<'_> {
         job: &mut Job,
         payload: &Payload,
         new: &NewJob,
-    ) -> Step<Offered> {
+    ) -> RuleResult<Offered> {
         job.edit().batch = Some(Box::new(BatchPlace::Member(batch.id)));
         let Some(refusal) = self.admit_or_debounce(job, payload, new)? else { return Ok(Offered::Added) };
         if refusal.reason != RefusalReason::DuplicateId {
@@ -79,7 +79,7 @@ impl Transaction<'_> {
     }
 
     /// Deletes a member that was cancelled with its batch, or is about to be. Returns whether its ID is now free.
-    fn delete_if_abandoned(&mut self, job: &Job) -> Step<bool> {
+    fn delete_if_abandoned(&mut self, job: &Job) -> RuleResult<bool> {
         let Some(batch) = job.member_of() else { return Ok(false) };
         if self.batch(batch)?.is_some_and(|batch| !batch.cancelled) {
             return Ok(false);
@@ -93,7 +93,7 @@ impl Transaction<'_> {
     }
 
     /// Returns why a job was skipped before. `batch` is as it was before this request.
-    pub(super) fn earlier_skip(&mut self, batch: &JobBatchRow, job: &Job) -> Step<Option<Refusal>> {
+    pub(super) fn earlier_skip(&mut self, batch: &JobBatchRow, job: &Job) -> RuleResult<Option<Refusal>> {
         let entry = &job.skipped_entry(batch.id);
         let value = if batch.skipped > 0 {
             self.get(entry)?
@@ -113,7 +113,7 @@ impl Transaction<'_> {
         job: &Job,
         offered: Offered,
         was_skipped: bool,
-    ) -> Step<()> {
+    ) -> RuleResult<()> {
         match offered {
             Offered::Skipped(refusal) if !was_skipped || planted!(SkipCountedTwice) => {
                 self.enter_queue(batch, job.queue.queue)?;
@@ -129,7 +129,7 @@ impl Transaction<'_> {
         }
     }
 
-    pub(super) fn count_skipped(&mut self, batch: JobId, change: i64) -> Step<()> {
+    pub(super) fn count_skipped(&mut self, batch: JobId, change: i64) -> RuleResult<()> {
         if let Some(row) = self.edit_batch(batch)?.filter(|_| !planted!(SkipNotCounted)) {
             row.skipped = row.skipped.saturating_add_signed(change);
         }
@@ -139,7 +139,7 @@ impl Transaction<'_> {
 
 impl Core {
     /// Deletes a page of the entries of the jobs that a deleted batch skipped.
-    pub(crate) fn forget_skipped(&mut self, queue: QueueNumber, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn forget_skipped(&mut self, queue: QueueNumber, stamp: &Stamp) -> RuleResult<()> {
         let Some(&batch) = self.jobs.queues.get(&queue).and_then(|row| row.deleted_batches.first()) else {
             return Ok(());
         };

@@ -5,7 +5,7 @@
 
 use super::row::{FailedStep, PROBE_INTERVAL_MAX, PROBE_INTERVAL_MIN};
 use super::{BreakerState, Failure};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::evidence::error_summary;
 use crate::job::due::HEARTBEAT_MISSED;
 use crate::job::stream::digest;
@@ -66,8 +66,9 @@ impl Transaction<'_> {
     }
 
     /// Counts a completion, unless the job had passed the failing step before this run, and so says nothing about it.
-    pub(in crate::job) fn count_completion(&mut self, job: &Job) -> Step<()> {
-        let (group, now) = (job.breaker_group(), self.now);
+    pub(in crate::job) fn count_completion(&mut self, job: &Job) -> RuleResult<()> {
+        let group = job.breaker_group();
+        let now = self.now;
         let awaited = self.breakers(&job.queue).awaited_step(group, now).cloned();
         if let Some(step) = awaited.filter(|_| job.state() == JobState::Active && job.row.journal.is_some())
             && self.has_replayed(job, &step.name, step.occurrence)?
@@ -81,7 +82,8 @@ impl Transaction<'_> {
 
     /// Counts a completion, or the success of a step that had failed.
     pub(in crate::job) fn count_success(&mut self, job: &Job) {
-        let (group, now) = (job.breaker_group(), self.now);
+        let group = job.breaker_group();
+        let now = self.now;
         if job.state() != JobState::Active || !self.breakers(&job.queue).awaits_success(group) {
             return;
         }
@@ -122,7 +124,8 @@ impl Transaction<'_> {
         if self.is_failure_handler(job) {
             return;
         }
-        let (output, now) = (output.unwrap_or_default(), self.now);
+        let output = output.unwrap_or_default();
+        let now = self.now;
         if job.outage == Some(false) {
             if !self.breakers(&job.queue).are_closed() {
                 self.edit_breakers(&job.queue).return_probe(job.breaker_group(), job.delivery.leased_at, now);

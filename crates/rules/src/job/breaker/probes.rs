@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::BreakerView;
 use super::row::Breaker;
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::Sequence;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{Fetch, GroupCounts, IndexKey, JobIndex, JobQueueRow, JobRef, JobWhy};
@@ -19,11 +19,11 @@ const CHOICES_MAX: usize = 256;
 pub(in crate::job) type ProbedScopes = BTreeSet<Option<Box<str>>>;
 
 impl Transaction<'_> {
-    fn counts_in(&mut self, queue: &JobQueueRow, scope: Option<&str>) -> Step<GroupCounts> {
+    fn counts_in(&mut self, queue: &JobQueueRow, scope: Option<&str>) -> RuleResult<GroupCounts> {
         if let Some(group) = scope {
             return self.group_counts(queue.queue, group);
         }
-        let counters = self.core.queues.get(&queue.queue).map(|own| own.counters).unwrap_or_default();
+        let counters = self.core.queues.get(&queue.queue).map(|state| state.counters).unwrap_or_default();
         Ok(GroupCounts {
             queued: counters.ready + counters.delayed,
             ready: counters.ready,
@@ -32,7 +32,11 @@ impl Transaction<'_> {
     }
 
     /// Returns the number of jobs that the breaker of a group, or with `None` that of the queue, lets start now.
-    pub(in crate::job) fn breaker_room(&mut self, queue: &JobQueueRow, scope: Option<&str>) -> Step<u64> {
+    pub(in crate::job) fn breaker_room(
+        &mut self,
+        queue: &JobQueueRow,
+        scope: Option<&str>,
+    ) -> RuleResult<u64> {
         if queue.breakers.of(scope).is_none() {
             return Ok(u64::MAX);
         }
@@ -41,7 +45,11 @@ impl Transaction<'_> {
     }
 
     /// As [`Self::breaker_room`], but keeps a worker for the next probe.
-    pub(in crate::job) fn breaker_demand(&mut self, queue: &JobQueueRow, scope: Option<&str>) -> Step<u64> {
+    pub(in crate::job) fn breaker_demand(
+        &mut self,
+        queue: &JobQueueRow,
+        scope: Option<&str>,
+    ) -> RuleResult<u64> {
         match self.breaker_room(queue, scope)? {
             0 => Ok((self.counts_in(queue, scope)?.active == 0).into()),
             room => Ok(room),
@@ -56,7 +64,7 @@ impl Transaction<'_> {
         fetch: &Fetch,
         why: &mut Option<JobWhy>,
         searched: &mut ProbedScopes,
-    ) -> Step<Option<Job>> {
+    ) -> RuleResult<Option<Job>> {
         if queue.breakers.are_closed() {
             return self.try_lease(queue, candidate, fetch, why);
         }
@@ -85,7 +93,7 @@ impl Transaction<'_> {
 
     /// Returns `first` and the other possible probes, the best first. A job that always fails or snoozes would otherwise
     /// take every probe, and so would the backlog of one broken group.
-    fn ranked_probes(&mut self, first: Job, breaker: &Breaker, fetch: &Fetch) -> Step<Vec<Job>> {
+    fn ranked_probes(&mut self, first: Job, breaker: &Breaker, fetch: &Fetch) -> RuleResult<Vec<Job>> {
         let queue = Arc::clone(&first.queue);
         let rank = |priority| IndexKey::ranked(queue.queue, JobIndex::Ready, priority, Sequence(0));
         let end = rank(fetch.min_priority).end_of_priority();
@@ -128,7 +136,7 @@ impl Transaction<'_> {
         &mut self,
         queue: &JobQueueRow,
         scope: Option<&str>,
-    ) -> Step<Option<Box<BreakerView>>> {
+    ) -> RuleResult<Option<Box<BreakerView>>> {
         let Some(breaker) = queue.breakers.of(scope) else { return Ok(None) };
         let counts = self.counts_in(queue, scope)?;
         let holds = counts.queued > 0 && breaker.is_open(self.now)
@@ -136,13 +144,13 @@ impl Transaction<'_> {
         Ok(breaker.view(self.now).filter(|_| holds).map(Box::new))
     }
 
-    pub(crate) fn breaker_holding(&mut self, job: &Job) -> Step<Option<Box<BreakerView>>> {
+    pub(crate) fn breaker_holding(&mut self, job: &Job) -> RuleResult<Option<Box<BreakerView>>> {
         let own = self.holding_breaker(&job.queue, job.breaker_group())?;
         Ok(self.holding_breaker(&job.queue, None)?.or(own))
     }
 
     /// Returns the first of a queue's breakers, if together they hold all its ready jobs.
-    pub(in crate::job) fn breaker_why(&mut self, queue: &JobQueueRow) -> Step<Option<JobWhy>> {
+    pub(in crate::job) fn breaker_why(&mut self, queue: &JobQueueRow) -> RuleResult<Option<JobWhy>> {
         let holding = self.each(&queue.breakers.tripped, |transaction, breaker| {
             let scope = breaker.scope.as_deref();
             let ready = transaction.counts_in(queue, scope)?.ready;

@@ -305,7 +305,8 @@ impl Breakers {
     ) {
         let group = failure.group.as_deref();
         let is_down = |scope| self.of(scope).is_some_and(|breaker| !breaker.is_recovering());
-        let (is_queue_down, is_group_down) = (is_down(None), is_down(group));
+        let is_queue_down = is_down(None);
+        let is_group_down = is_down(group);
         self.has_failed = true;
         // A job that is past that step can still meet this error, so its completion counts again.
         if self.failed_step.as_ref().is_none_or(|step| step.message != failure.message) {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::sources::redeclared;
 use super::{Declaration, QueueOptions, Setting, SettingSet};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::settle::end::End;
@@ -132,8 +132,8 @@ impl Core {
         let queued = self.queued_in(row);
         let may_cancel =
             queued > 0 && matches!(kind.policy, Policy::Short | Policy::Stately | Policy::Exclusive);
-        let is_in_use =
-            counters.total_delivered > 0 || row.declaration.as_ref().is_some_and(|own| own.has_had_worker);
+        let is_in_use = counters.total_delivered > 0
+            || row.declaration.as_ref().is_some_and(|declared| declared.has_had_worker);
         let obstacle = if counters.leased > 0 && kind.policy != old.policy {
             Some("active jobs. Stop its workers or pause it, and try again when those jobs have ended")
         } else if may_cancel && is_in_use {
@@ -164,7 +164,7 @@ impl Core {
     }
 
     /// Runs one step of [`crate::state::Task::Backlog`].
-    pub(crate) fn continue_pass(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn continue_pass(&mut self, number: QueueNumber, stamp: &Stamp) -> RuleResult<()> {
         let Some(queue) = self.jobs.queues.get(&number).cloned() else { return Ok(()) };
         let Some(mut pass) = queue.pass.clone() else { return Ok(()) };
         pass.orders.start = if self.queued_in(&queue) > 0 || queue.detaches_finished_jobs() {
@@ -191,7 +191,7 @@ impl Core {
         call: WaiterId,
         names: &[Box<str>],
         stamp: &Stamp,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         if names.iter().any(|name| self.job_queue(name).is_ok_and(|queue| queue.pass.is_some())) {
             self.wait_for_background(call, stamp)?;
         }
@@ -201,7 +201,7 @@ impl Core {
 
 impl Transaction<'_> {
     /// Returns the order at which the next page starts.
-    fn pass_page(&mut self, queue: &Arc<JobQueueRow>, orders: &Range<Sequence>) -> Step<Sequence> {
+    fn pass_page(&mut self, queue: &Arc<JobQueueRow>, orders: &Range<Sequence>) -> RuleResult<Sequence> {
         let (page, next) = self.step_through(queue.queue, orders)?;
         let done = self.each_that_fits(&page, |transaction, job| match transaction.load(queue, *job)? {
             Some(job) if queue.is_detaching() => transaction.detach(&job),
@@ -211,7 +211,7 @@ impl Transaction<'_> {
         Ok(page.get(done.len()).map_or(next, |job| job.order))
     }
 
-    fn detach(&mut self, job: &Job) -> Step<()> {
+    fn detach(&mut self, job: &Job) -> RuleResult<()> {
         let has_fifo_entry = job.row.key.is_none() || job.state() == JobState::Failed;
         if !(job.state().is_queued() || job.queue.detaches_finished_jobs() && has_fifo_entry) {
             return Ok(());
@@ -221,7 +221,7 @@ impl Transaction<'_> {
         self.replace(job, &next)
     }
 
-    fn bring_up_to_date(&mut self, job: &Job) -> Step<()> {
+    fn bring_up_to_date(&mut self, job: &Job) -> RuleResult<()> {
         let mut next = job.clone();
         next.catch_up();
         if job.row.detached {

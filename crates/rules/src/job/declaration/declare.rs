@@ -6,7 +6,7 @@ use super::limits::{LimitPlans, override_warning};
 use super::renewal::{Declarer, OPTIONS};
 use super::sources::{ANNOTATION, Configured, Sources};
 use super::{Declaration, QueueOptions, SettingSet};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::QueueNumber;
 use crate::job::limits::{JOBS_MAX, NAME_BYTES_MAX, TASKS_DECLARED_MAX, TASKS_KEPT_MAX};
 use crate::job::request::check::{check_queue_name, check_text};
@@ -104,7 +104,11 @@ impl QueueDeclaration {
 }
 
 impl Core {
-    pub(in crate::job) fn declare_queues(&mut self, declare: &Declare, stamp: &Stamp) -> Step<JobOutcome> {
+    pub(in crate::job) fn declare_queues(
+        &mut self,
+        declare: &Declare,
+        stamp: &Stamp,
+    ) -> RuleResult<JobOutcome> {
         let linked = self.check_declare(declare)?;
         let caller = Declarer {
             worker: declare.worker.filter(|_| declare.mode != DeclareMode::Ensure),
@@ -321,7 +325,8 @@ impl Core {
         let created = stored.is_none();
         let changed = stored.is_some_and(|old| **old != row || self.concurrency_of(old) != concurrency_max);
         let number = if created { self.environment.next_queue } else { row.queue };
-        let is_stored = |task: &str| row.declaration.as_ref().is_some_and(|own| own.tasks.contains_key(task));
+        let is_stored =
+            |task: &str| row.declaration.as_ref().is_some_and(|declared| declared.tasks.contains_key(task));
         self.jobs.declarers.record(number, &parts, caller, is_stored);
         if created {
             self.add_job_queue(name, JobQueueRow { queue: number, ..row }, concurrency_max, stamp);

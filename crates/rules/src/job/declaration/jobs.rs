@@ -105,7 +105,7 @@ impl Job {
 
     /// Returns whether its task is declared: by name, or as the only one of its queue.
     pub(in crate::job) fn is_of_declared_task(&self) -> bool {
-        let is_only_task = |own: &Declaration| own.tasks.is_empty() && own.options.is_some();
+        let is_only_task = |declared: &Declaration| declared.tasks.is_empty() && declared.options.is_some();
         self.task_options().is_some() || self.queue.declaration.as_deref().is_some_and(is_only_task)
     }
 

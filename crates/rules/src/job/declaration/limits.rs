@@ -42,7 +42,8 @@ impl Core {
         caller: Declarer,
     ) -> Result<LimitPlans<'a>, Rejection> {
         check_range("limits", declare.limits.len(), 0, LIMITS_MAX)?;
-        let (mut names, mut plans) = (BTreeSet::new(), LimitPlans::new());
+        let mut names = BTreeSet::new();
+        let mut plans = LimitPlans::new();
         for (name, wanted) in &declare.limits {
             wanted.check(name)?;
             if !names.insert(name) {
@@ -65,7 +66,7 @@ impl Core {
         let Some(stored) = self.limit(name) else { return (mode != DeclareMode::Renew).then_some(applied) };
         let declarer_of = |settings: LimitSettings| {
             let all = &self.jobs.limit_declarers.get(name)?.0;
-            all.iter().find(|(own, _)| *own == settings).map(|(_, last)| *last)
+            all.iter().find(|(declared, _)| *declared == settings).map(|(_, last)| *last)
         };
         let is_upheld =
             self.upholds(stored.declared.and_then(declarer_of), stored.declared.is_some(), caller);
@@ -89,7 +90,7 @@ impl Core {
         for (name, LimitPlan { wanted, settings, declared }) in plans {
             if mode != DeclareMode::Ensure || self.limit(name).is_none() {
                 let all = &mut self.jobs.limit_declarers.entry(name.into()).or_default().0;
-                all.retain(|(own, last)| *own != wanted && last.worker != caller.worker);
+                all.retain(|(declared, last)| *declared != wanted && last.worker != caller.worker);
                 all.insert(0, (wanted, caller));
                 all.truncate(RELEASES_MAX);
             }

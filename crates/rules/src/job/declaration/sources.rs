@@ -18,7 +18,10 @@ pub(super) const ANNOTATION: &str = "typescript-task-options";
 fn annotated(row: &JobQueueRow) -> Option<SettingSet> {
     let setting = |name: &str| {
         let name = name.trim_end_matches("Ms");
-        Setting::ALL.iter().copied().find(|own| own.word().replace('_', "").eq_ignore_ascii_case(name))
+        Setting::ALL
+            .iter()
+            .copied()
+            .find(|setting| setting.word().replace('_', "").eq_ignore_ascii_case(name))
     };
     Some(SettingSet::of(row.annotations.get(ANNOTATION)?.split(' ').filter_map(setting)))
 }

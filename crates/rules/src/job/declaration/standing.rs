@@ -29,10 +29,10 @@ impl Core {
             return;
         }
         let mut all = self.jobs.standing.0.remove(&wanted.queue).unwrap_or_default();
-        all.retain(|(own, last)| {
-            (own == wanted || last.worker != caller.worker) && self.still_stands(*last, caller.at)
+        all.retain(|(declared, last)| {
+            (declared == wanted || last.worker != caller.worker) && self.still_stands(*last, caller.at)
         });
-        let position = all.iter().position(|(own, _)| own == wanted);
+        let position = all.iter().position(|(declared, _)| declared == wanted);
         let declaration = position.map_or_else(|| wanted.clone(), |position| all.remove(position).0);
         let position = if mode == DeclareMode::Apply { 0 } else { position.unwrap_or(all.len()) };
         all.insert(position, (declaration, caller));
@@ -43,7 +43,7 @@ impl Core {
     /// Returns whether a release with these options is already running, so that they are no change by a deploy.
     pub(super) fn is_running(&self, wanted: &QueueDeclaration, now: Timestamp) -> bool {
         let mut all = self.jobs.standing.of(&wanted.queue);
-        all.any(|(own, last)| own.options == wanted.options && self.still_stands(*last, now))
+        all.any(|(declared, last)| declared.options == wanted.options && self.still_stands(*last, now))
     }
 
     /// Forgets the queues whose workers are gone, so that the names of deleted queues do not accumulate.

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::limits::NAME_BYTES_MAX;
 use crate::job::transaction::{Job, Transaction};
@@ -55,7 +55,7 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    pub(in crate::job) fn take_task_of_message(&mut self, job: &Job) -> Step<Option<Box<str>>> {
+    pub(in crate::job) fn take_task_of_message(&mut self, job: &Job) -> RuleResult<Option<Box<str>>> {
         if !job.queue.has_task_messages {
             return Ok(None);
         }

@@ -7,7 +7,7 @@
 //! job. In a fair queue each lane has one, which its head holds. The lane keeps it until it has started as many jobs as
 //! its weight, so a lane whose head is cancelled or overtaken loses nothing.
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::Sequence;
 use crate::job::limits::WEIGHT_MAX;
 use crate::job::transaction::{Job, Transaction};
@@ -39,7 +39,8 @@ impl Job {
         if self.row.detached {
             return None;
         }
-        let (queue, separator) = (self.queue.queue, JobKey::SEPARATOR);
+        let queue = self.queue.queue;
+        let separator = JobKey::SEPARATOR;
         if self.is_fifo() {
             return Some(JobKey::named(queue, "lane", self.key()));
         }
@@ -102,7 +103,7 @@ impl Transaction<'_> {
         &mut self,
         old: Option<&'j Job>,
         new: Option<&'j Job>,
-    ) -> Step<Vec<Touched<'j>>> {
+    ) -> RuleResult<Vec<Touched<'j>>> {
         let jobs = [old, new].into_iter().flatten().filter(|job| job.is_due() || job.is_fifo());
         let mut lanes: Vec<_> = jobs.filter_map(|job| Some((job.lane()?, job))).collect();
         lanes.dedup_by(|(one, _), (other, _)| one == other);
@@ -113,7 +114,7 @@ impl Transaction<'_> {
 
     /// Updates the other jobs at the heads of the touched lanes, once the entries of `new` are written. Returns the
     /// listing of `new` itself.
-    pub(in crate::job) fn relist(&mut self, lanes: &[Touched<'_>], new: Option<&Job>) -> Step<Listing> {
+    pub(in crate::job) fn relist(&mut self, lanes: &[Touched<'_>], new: Option<&Job>) -> RuleResult<Listing> {
         // A head that costs too much uses its turn too. The fetch has passed that turn, and would miss the next head.
         let uses_turn = new.is_some_and(|job| {
             job.state() == JobState::Active || matches!(job.aside(), Some(Aside::Cost(_)))
@@ -130,8 +131,9 @@ impl Transaction<'_> {
         })
     }
 
-    fn relist_lane(&mut self, touched: &Touched<'_>, uses_turn: bool) -> Step<Listing> {
-        let (job, before) = (touched.job, touched.head);
+    fn relist_lane(&mut self, touched: &Touched<'_>, uses_turn: bool) -> RuleResult<Listing> {
+        let job = touched.job;
+        let before = touched.head;
         let after = self.head_of(&touched.lane, job)?;
         let is_other = |head: &JobRef| head.order != job.delivery.entered;
         if before == after && after.as_ref().is_none_or(is_other) {
@@ -145,7 +147,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the turn of a fair lane's next head.
-    fn next_turn(&mut self, lane: &Touched<'_>, uses_turn: bool) -> Step<Sequence> {
+    fn next_turn(&mut self, lane: &Touched<'_>, uses_turn: bool) -> RuleResult<Sequence> {
         let held = lane.head.map_or(Ok(None), |head| self.delivery(head.delivery))?.and_then(|row| row.turn);
         let weight = if planted!(ServedGroupKeepsTurn) { WEIGHT_MAX.into() } else { lane.job.weight() };
         Ok(match held {
@@ -161,7 +163,7 @@ impl Transaction<'_> {
     }
 
     /// Adds the head of a lane to the ready index, at the lane's turn or else its own.
-    pub(in crate::job) fn list(&mut self, head: JobRef, lane_turn: Option<Sequence>) -> Step<()> {
+    pub(in crate::job) fn list(&mut self, head: JobRef, lane_turn: Option<Sequence>) -> RuleResult<()> {
         if let Some(row) = self.delivery(head.delivery)?
             && !row.job.as_ref().and_then(|job| job.aside).is_some_and(Aside::is_unlisted)
         {
@@ -171,7 +173,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    pub(in crate::job) fn unlist(&mut self, head: JobRef) -> Step<()> {
+    pub(in crate::job) fn unlist(&mut self, head: JobRef) -> RuleResult<()> {
         if let Some(row) = self.delivery(head.delivery)? {
             self.put_delivery(head.delivery, Some(DeliveryRow { listed: false, turn: None, ..row }));
         }
@@ -179,12 +181,12 @@ impl Transaction<'_> {
     }
 
     /// Returns the job that is next in this job's lane.
-    pub(in crate::job) fn head_of_lane(&mut self, job: &Job) -> Step<Option<JobRef>> {
+    pub(in crate::job) fn head_of_lane(&mut self, job: &Job) -> RuleResult<Option<JobRef>> {
         job.lane().map_or(Ok(None), |lane| self.head_of(&lane, job))
     }
 
     /// In a FIFO queue, a job that has started keeps the lane until it completes.
-    fn head_of(&mut self, lane: &JobKey, job: &Job) -> Step<Option<JobRef>> {
+    fn head_of(&mut self, lane: &JobKey, job: &Job) -> RuleResult<Option<JobRef>> {
         let holder = if job.is_fifo() { self.get_ref(&job.unique("holder")) } else { Ok(None) };
         match holder {
             Ok(Some(holder)) => self.get_ref(&lane.at(holder.order)),

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::refund::CountedStart;
 use self::window::Window;
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::id::QueueNumber;
 use crate::job::limits::{RATE_MAX, RATE_WINDOW_MAX};
 use crate::job::request::check::check_span;
@@ -96,8 +96,9 @@ impl JobQueueRow {
     pub(in crate::job) fn with_rate_limits(&self, change: &JobQueueChange) -> Result<Self, Rejection> {
         let rate_limit = change.rate_limit.unwrap_or(self.rate_limit);
         let group_rate_limit = change.group_rate_limit.unwrap_or(self.group_rate_limit);
-        rate_limit.map_or(Ok(()), |own| own.check(["rate_limit.max", "rate_limit.per"]))?;
-        group_rate_limit.map_or(Ok(()), |own| own.check(["group_rate_limit.max", "group_rate_limit.per"]))?;
+        rate_limit.map_or(Ok(()), |limit| limit.check(["rate_limit.max", "rate_limit.per"]))?;
+        group_rate_limit
+            .map_or(Ok(()), |limit| limit.check(["group_rate_limit.max", "group_rate_limit.per"]))?;
         let most = |limit: Option<RateLimit>| limit.map_or(u32::MAX, |limit| limit.max);
         let rate_skips_resumes = change
             .rate_limit
@@ -149,7 +150,7 @@ impl JobQueueRow {
 
 impl Core {
     /// Runs one step of [`Task::Rates`], and sets its timer once nothing more is due.
-    pub(crate) fn slide_rate_windows(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn slide_rate_windows(&mut self, number: QueueNumber, stamp: &Stamp) -> RuleResult<()> {
         let Some(queue) = self.jobs.queues.get(&number).cloned() else { return Ok(()) };
         let most = self.step_jobs();
         let (done, next, ended) = self.maintain(stamp, |transaction| {
@@ -193,12 +194,17 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    pub(in crate::job) fn room(&mut self, queue: &JobQueueRow, limit: RateLimit, group: &str) -> Step<u64> {
+    pub(in crate::job) fn room(
+        &mut self,
+        queue: &JobQueueRow,
+        limit: RateLimit,
+        group: &str,
+    ) -> RuleResult<u64> {
         Ok(u64::from(limit.max).saturating_sub(self.count(&queue.total(group))?))
     }
 
     /// Returns the number of jobs that a queue's hold and its own limit allow to start now.
-    pub(in crate::job) fn starts_allowed(&mut self, queue: &JobQueueRow) -> Step<u64> {
+    pub(in crate::job) fn starts_allowed(&mut self, queue: &JobQueueRow) -> RuleResult<u64> {
         if queue.hold_after(self.now).is_some() {
             return Ok(0);
         }
@@ -206,7 +212,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the job's group and its limit, if it has reached that.
-    pub(crate) fn limited_group(&mut self, job: &Job) -> Step<Option<(Box<str>, RateLimit)>> {
+    pub(crate) fn limited_group(&mut self, job: &Job) -> RuleResult<Option<(Box<str>, RateLimit)>> {
         let Some((limit, group)) = job.rate_limit(Scope::Group).zip(job.row.group.as_ref()) else {
             return Ok(None);
         };
@@ -214,7 +220,7 @@ impl Transaction<'_> {
     }
 
     /// If the job's group has reached its limit, parks the job's lane and returns the reason.
-    pub(in crate::job) fn enforce_group_rate(&mut self, job: &Job) -> Step<Option<JobWhy>> {
+    pub(in crate::job) fn enforce_group_rate(&mut self, job: &Job) -> RuleResult<Option<JobWhy>> {
         let Some((group, limit)) = self.limited_group(job)? else { return Ok(None) };
         self.turn.set_aside += usize::from(self.park(job, &group)?);
         Ok(Some(JobWhy::GroupRateLimited(group, limit)))
@@ -228,7 +234,7 @@ impl Transaction<'_> {
     }
 
     /// Counts the start of a job, given as it was before its lease.
-    pub(in crate::job) fn count_start(&mut self, job: &Job) -> Step<()> {
+    pub(in crate::job) fn count_start(&mut self, job: &Job) -> RuleResult<()> {
         for scope in [Scope::Queue, Scope::Group] {
             if let Some(group) = job.counted_group(scope) {
                 let until = self.add_start(&job.queue.window(scope), group, 1)?;
@@ -240,7 +246,7 @@ impl Transaction<'_> {
     }
 
     /// Subtracts up to `most` entries of starts that have left the window. Returns their number.
-    fn slide_window(&mut self, queue: &JobQueueRow, scope: Scope, most: usize) -> Step<usize> {
+    fn slide_window(&mut self, queue: &JobQueueRow, scope: Scope, most: usize) -> RuleResult<usize> {
         let expired = self.expire_starts(&queue.window(scope), most, planted!(RateWindowForgotten))?;
         let groups = expired.iter().map(|starts| &*starts.group).filter(|group| *group != NO_GROUP);
         self.each(groups, |transaction, group| transaction.unpark_group(queue, group))?;
@@ -248,7 +254,7 @@ impl Transaction<'_> {
     }
 
     /// Returns why a queue's ready jobs cannot start, if a hold or a rate limit explains it.
-    pub(in crate::job) fn rate_why(&mut self, queue: &JobQueueRow) -> Step<Option<JobWhy>> {
+    pub(in crate::job) fn rate_why(&mut self, queue: &JobQueueRow) -> RuleResult<Option<JobWhy>> {
         if let Some(until) = queue.hold_after(self.now) {
             return Ok(Some(JobWhy::Held(until)));
         }

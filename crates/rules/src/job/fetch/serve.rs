@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::command::{Command, WaiterId};
 use crate::id::QueueNumber;
 use crate::job::limits::{GRACE_MAX, JOBS_MAX, NAME_BYTES_MAX};
@@ -24,7 +24,7 @@ impl Core {
         name: &str,
         fetch: &Fetch,
         stamp: &Stamp,
-    ) -> Step<()> {
+    ) -> RuleResult<()> {
         let queue = self.job_queue(name)?.queue;
         check_fetch(fetch)?;
         fetch.worker.iter().try_for_each(|(worker, _)| self.check_worker_reach(worker.id))?;
@@ -53,7 +53,7 @@ impl Core {
         queue: QueueNumber,
         wait: Span,
         stamp: &Stamp,
-    ) -> Step<()> {
+    ) -> RuleResult<()> {
         let limit = self.settings.waiters;
         if wait > Span::ZERO && self.polls_waiting() + self.jobs.fetches.len() >= limit {
             return Err(Rejection::WaiterLimit { limit }.into());
@@ -66,7 +66,7 @@ impl Core {
         Ok(())
     }
 
-    pub(crate) fn serve_fetches(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn serve_fetches(&mut self, number: QueueNumber, stamp: &Stamp) -> RuleResult<()> {
         let waiting: Vec<_> = self.jobs.fetches_on(number).collect();
         // Skip a fetch that is identical to one that just found nothing.
         let mut unserved: Option<Arc<Command>> = None;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::QueueNumber;
 use crate::job::settle::end::End;
 use crate::job::transaction::{Job, Transaction};
@@ -60,9 +60,10 @@ impl Job {
 
 impl Transaction<'_> {
     /// Applies each child's choice, and that of the descendants which this cancels. `parent` is the job before it ended.
-    pub(in crate::job) fn end_as_parent(&mut self, parent: &Job) -> Step<()> {
+    pub(in crate::job) fn end_as_parent(&mut self, parent: &Job) -> RuleResult<()> {
         let Some(flow) = parent.row.flow.as_ref().filter(|_| parent.row.blocking) else { return Ok(()) };
-        let (mut ended, mut depth) = (vec![parent.clone()], 0);
+        let mut ended = vec![parent.clone()];
+        let mut depth = 0;
         while !ended.is_empty() {
             if depth == PREFETCH_DEPTH {
                 let jobs = self.jobs_of_flow(flow.id)?;
@@ -77,7 +78,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the children that it cancelled and that have children themselves, as they were before.
-    fn apply_choices(&mut self, parent: &Job) -> Step<Vec<Job>> {
+    fn apply_choices(&mut self, parent: &Job) -> RuleResult<Vec<Job>> {
         let children = self.relatives(parent, Relation::Children)?;
         let cancelled = self.each(children, |transaction, child| {
             let choice = child.on_parent_failure();
@@ -103,7 +104,7 @@ impl Transaction<'_> {
     }
 
     /// Notes in its children that a parent which had failed or was cancelled is queued again.
-    pub(in crate::job) fn reopen_as_parent(&mut self, parent: &Job) -> Step<()> {
+    pub(in crate::job) fn reopen_as_parent(&mut self, parent: &Job) -> RuleResult<()> {
         let children = self.relatives(parent, Relation::Children)?;
         let reopen = |transaction: &mut Self, child: Job| {
             transaction.with_failed_parents(&child, child.row.failed_parents.saturating_sub(1))
@@ -111,7 +112,7 @@ impl Transaction<'_> {
         self.each(children, reopen).map(drop)
     }
 
-    fn with_failed_parents(&mut self, child: &Job, count: u32) -> Step<Job> {
+    fn with_failed_parents(&mut self, child: &Job, count: u32) -> RuleResult<Job> {
         let mut next = child.clone();
         if count != child.row.failed_parents {
             next.edit().failed_parents = count;
@@ -125,7 +126,7 @@ impl Transaction<'_> {
         &mut self,
         queue: QueueNumber,
         page: &[(JobKey, JobValue)],
-    ) -> Step<()> {
+    ) -> RuleResult<()> {
         let prefix = JobKey::new(queue, "child", "");
         let child_of = |(key, value): &(JobKey, JobValue)| match value {
             JobValue::Edge(queue, id) if key.0.starts_with(&*prefix.0) => Some((*queue, *id)),
@@ -143,7 +144,7 @@ impl Transaction<'_> {
     }
 
     /// Returns a job as it will be once deleted queues are swept. Their sweep would not find a job that replaces it.
-    pub(in crate::job) fn swept(&mut self, job: &Job) -> Step<Job> {
+    pub(in crate::job) fn swept(&mut self, job: &Job) -> RuleResult<Job> {
         if !self.core.jobs.deleted_queues.is_empty() {
             self.forget_deleted_queues(job)?;
         }
@@ -152,7 +153,7 @@ impl Transaction<'_> {
 
     /// Applies a child's choice to its parents in deleted queues. Their rows may be gone, so those that had not completed
     /// are the ones that it counts beyond its remaining parents.
-    fn forget_deleted_queues(&mut self, child: &Job) -> Step<()> {
+    fn forget_deleted_queues(&mut self, child: &Job) -> RuleResult<()> {
         if child.row.pending_parents == 0 {
             return Ok(());
         }
@@ -169,7 +170,7 @@ impl Transaction<'_> {
         if choice == OnParentFailure::Run {
             return self.count_down(child, child.clone(), lost);
         }
-        let has_failed = |own: &&Job| own.state() > JobState::Active || own.row.source.is_some();
+        let has_failed = |member: &&Job| member.state() > JobState::Active || member.row.source.is_some();
         let child = self.with_failed_parents(child, lost + open.iter().filter(has_failed).count() as u32)?;
         match choice {
             _ if !child.is_blocked() => Ok(()),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::OnParentFailure;
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::QueueNumber;
 use crate::job::limits::PAGE_BYTES;
 use crate::job::model::row::is_default;
@@ -66,14 +66,14 @@ impl Job {
 
 impl Transaction<'_> {
     /// Returns the stored jobs of a flow in creation order.
-    pub(super) fn jobs_of_flow(&mut self, flow: JobId) -> Step<Vec<Job>> {
+    pub(super) fn jobs_of_flow(&mut self, flow: JobId) -> RuleResult<Vec<Job>> {
         let found = self.refs(&JobKey::flow(QueueNumber::NONE, flow), None, usize::MAX)?;
         let rows = self.each(found, |transaction, job| transaction.delivery(job.delivery))?;
         Ok(rows.into_iter().filter_map(|row| self.job_of(row?)).collect())
     }
 
     /// Returns the lowest ID of a stored flow in each range.
-    pub(in crate::job) fn first_flows(&mut self, ranges: &[Range<JobId>]) -> Step<JobOutcome> {
+    pub(in crate::job) fn first_flows(&mut self, ranges: &[Range<JobId>]) -> RuleResult<JobOutcome> {
         let prefix = JobKey::new(QueueNumber::NONE, "flow", "");
         let id_in = |key: JobKey| uuid::Uuid::try_parse(key.after(&prefix).split_once('/')?.0).ok();
         let first = |transaction: &mut Self, range: &Range<JobId>| {
@@ -87,7 +87,8 @@ impl Transaction<'_> {
     }
 
     fn member(&self, job: &Job) -> FlowMember {
-        let (queue, row) = (self.core.name_of(job.queue.queue), Arc::clone(&job.row));
+        let queue = self.core.name_of(job.queue.queue);
+        let row = Arc::clone(&job.row);
         FlowMember {
             queue,
             row,
@@ -98,7 +99,7 @@ impl Transaction<'_> {
         }
     }
 
-    pub(in crate::job) fn flow_members(&mut self, flow: JobId) -> Step<JobOutcome> {
+    pub(in crate::job) fn flow_members(&mut self, flow: JobId) -> RuleResult<JobOutcome> {
         let mut jobs = self.jobs_of_flow(flow)?;
         jobs.retain(|job| !self.has_expired(job) && self.core.reaches(job.queue.queue));
         let positions: BTreeMap<_, _> = jobs.iter().map(Job::name).zip(0..).collect();
@@ -118,7 +119,7 @@ impl Transaction<'_> {
         id: JobId,
         relation: Relation,
         page: Option<&OutputPage>,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         let Some(job) = self.load_stored(self.core.job_queue(name)?, id)? else {
             return Ok(JobOutcome::Members(Members::default()));
         };

@@ -2,7 +2,7 @@
 
 use super::line::Lines;
 use super::{FollowCursor, JobEvent, JobNews};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::limits::CHUNK_OVERHEAD_BYTES;
 use crate::job::stream::{Offset, digest};
 use crate::job::transaction::{Job, Tally, Transaction};
@@ -58,7 +58,7 @@ impl Job {
 
 impl Transaction<'_> {
     /// Hides the progress of a job that starts over from its viewers. The job keeps it, for its handler to read.
-    pub(in crate::job) fn withdraw_progress(&mut self, job: Job) -> Step<Job> {
+    pub(in crate::job) fn withdraw_progress(&mut self, job: Job) -> RuleResult<Job> {
         if !job.shows_progress() || job.row.has_progress() {
             return Ok(job);
         }
@@ -114,7 +114,7 @@ impl Viewer {
         transaction: &mut Transaction<'_>,
         lines: &Lines,
         share: u64,
-    ) -> Step<Option<JobNews>> {
+    ) -> RuleResult<Option<JobNews>> {
         if !self.is_done() {
             match self.job.state() {
                 // A run starts before its chunks. Every other state follows them.
@@ -153,7 +153,7 @@ impl Viewer {
         });
     }
 
-    fn add_progress(&mut self, transaction: &mut Transaction<'_>) -> Step<()> {
+    fn add_progress(&mut self, transaction: &mut Transaction<'_>) -> RuleResult<()> {
         if !self.job.shows_progress() {
             if std::mem::take(&mut self.cursor.progress) != 0 {
                 self.add(JobEvent::Progress("null".into()));
@@ -171,7 +171,7 @@ impl Viewer {
     }
 
     /// Returns whether the stream begins with the items that the viewer has had. A damaged page is assumed to.
-    fn is_in_stream(&self, transaction: &mut Transaction<'_>) -> Step<bool> {
+    fn is_in_stream(&self, transaction: &mut Transaction<'_>) -> RuleResult<bool> {
         let offset = self.cursor.offset;
         if offset == Offset::default() || !self.is_behind() {
             return Ok(true);
@@ -184,7 +184,7 @@ impl Viewer {
             || planted!(ForeignCursorAccepted))
     }
 
-    fn add_items(&mut self, transaction: &mut Transaction<'_>, share: u64) -> Step<()> {
+    fn add_items(&mut self, transaction: &mut Transaction<'_>, share: u64) -> RuleResult<()> {
         if !self.is_in_stream(transaction)? {
             self.cursor.offset = Offset::default();
             self.add(JobEvent::DiscardAll);
@@ -212,7 +212,7 @@ impl Viewer {
     }
 
     /// Adds a gap that reaches from the cursor's page to the next intact one.
-    fn skip_damaged_pages(&mut self, transaction: &mut Transaction<'_>) -> Step<()> {
+    fn skip_damaged_pages(&mut self, transaction: &mut Transaction<'_>) -> RuleResult<()> {
         let mut later = self.cursor.offset.page + 1..self.job.stream_pages();
         let intact = later.find_map(|number| transaction.stream_page(&self.job, number).transpose());
         self.cursor.offset = intact.transpose()?.map_or(self.job.stream_end(), |page| page.start);
@@ -221,7 +221,7 @@ impl Viewer {
     }
 
     /// Adds the events that follow the items: the result, or else the state and position.
-    fn add_end(&mut self, transaction: &mut Transaction<'_>, lines: &Lines) -> Step<()> {
+    fn add_end(&mut self, transaction: &mut Transaction<'_>, lines: &Lines) -> RuleResult<()> {
         let state = self.job.state();
         if state > JobState::Active {
             let output = transaction.output_of(&mut self.job)?;

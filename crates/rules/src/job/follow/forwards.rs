@@ -1,9 +1,9 @@
-//! Forwards: the IDs that name no job, but lead to the one that does their work. They are kept by the hour, for the current
-//! one and the last.
+//! Forwards: pointers from an ID that names no stored job to the job that does its work. Each is stored under the hour in
+//! which it was written, and only those of the current and the previous hour are read.
 
 use std::ops::Bound::Included;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::QueueNumber;
 use crate::job::limits::JOBS_MAX;
 use crate::job::transaction::Transaction;
@@ -22,7 +22,7 @@ pub(in crate::job) enum Forward {
     Merged(JobId),
     /// The last job with this ID that was replaced and then deleted.
     ReplacedId(JobId),
-    /// Such a job as its predecessors name it.
+    /// Such a job by its identity, which is how the earlier jobs of its chain point to it.
     ReplacedJob(JobIdentity),
 }
 
@@ -44,11 +44,11 @@ impl Transaction<'_> {
         &mut self,
         queue: QueueNumber,
         from: Forward,
-    ) -> Step<Option<JobIdentity>> {
+    ) -> RuleResult<Option<JobIdentity>> {
         let found = self.each([0, 1], |transaction, hours_ago| {
             let hour = transaction.hour_of(&from.prefix(queue), hours_ago);
             let key = from.key_in(&hour);
-            // Reading up to the next ID spares ascending IDs any further read.
+            // The read also caches the gap up to the next key, so that lookups of ascending IDs need no further read.
             Ok(match transaction.first(Included(&key), &hour.end(), 1)? {
                 Some((found, JobValue::Forward(job))) if found == key => Some(job),
                 _ => None,
@@ -57,7 +57,12 @@ impl Transaction<'_> {
         Ok(found.into_iter().flatten().next())
     }
 
-    pub(in crate::job) fn forward(&mut self, queue: QueueNumber, from: Forward, to: JobIdentity) -> Step<()> {
+    pub(in crate::job) fn forward(
+        &mut self,
+        queue: QueueNumber,
+        from: Forward,
+        to: JobIdentity,
+    ) -> RuleResult<()> {
         let prefix = from.prefix(queue);
         let recent = self.hour_of(&prefix, 1);
         for _ in 0..PRUNED_MAX {

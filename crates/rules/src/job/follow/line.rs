@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::events::snapshot_digest;
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::limits::{AHEAD_MAX, LANE_JOBS_COUNTED_MAX, POSITION_INTERVAL, START_RATE_WINDOW};
 use crate::job::transaction::{Job, Transaction};
@@ -96,7 +96,7 @@ type Rank = (IndexKey, usize, IndexKey);
 
 impl Transaction<'_> {
     /// Returns the place of a job, if it waits in one of these lines.
-    pub(super) fn position_in(&mut self, lines: &Lines, job: &Job) -> Step<Option<Position>> {
+    pub(super) fn position_in(&mut self, lines: &Lines, job: &Job) -> RuleResult<Option<Position>> {
         let Some(mut position) = lines.position_of(job) else { return Ok(None) };
         if position.start_at.is_some() && self.is_held_back(job)? {
             position.start_at = None;
@@ -105,14 +105,14 @@ impl Transaction<'_> {
     }
 
     /// Returns whether a job waits for something other than its turn, so that its queue's pace predicts nothing.
-    fn is_held_back(&mut self, job: &Job) -> Step<bool> {
+    fn is_held_back(&mut self, job: &Job) -> RuleResult<bool> {
         let why = self.job_gate_why(&job.queue, job);
         let is_open = self.breaker_holding(job)?.is_some_and(|breaker| breaker.state == BreakerState::Open);
         Ok(matches!(why?, Some(JobWhy::CostTooHigh { .. } | JobWhy::GroupHeld(..))) || is_open)
     }
 
     /// Returns the lines in which these jobs wait.
-    pub(super) fn lines_of<'j>(&mut self, jobs: impl Iterator<Item = &'j Job>) -> Step<Lines> {
+    pub(super) fn lines_of<'j>(&mut self, jobs: impl Iterator<Item = &'j Job>) -> RuleResult<Lines> {
         let mut by_queue = BTreeMap::new();
         for job in jobs.filter(|job| job.is_due()) {
             let (_, waiting) = by_queue.entry(job.queue.queue).or_insert((&job.queue, Vec::new()));
@@ -128,7 +128,7 @@ impl Transaction<'_> {
         Ok(Lines(lines.into_iter().collect()))
     }
 
-    fn count_line(&mut self, queue: &JobQueueRow, earlier: &[(Timestamp, u64)]) -> Step<Line> {
+    fn count_line(&mut self, queue: &JobQueueRow, earlier: &[(Timestamp, u64)]) -> RuleResult<Line> {
         let start = IndexKey::start(queue.queue, JobIndex::Ready);
         let heads = self.scan(Included(&start), &start.end(), AHEAD_MAX)?.into_iter();
         let mut ranks: BTreeMap<_, _> = heads
@@ -152,7 +152,7 @@ impl Transaction<'_> {
     }
 
     /// Adds the jobs behind the heads of lanes, which the ready index omits. Returns whether it reached the last lane.
-    fn rank_lanes(&mut self, queue: &JobQueueRow, ranks: &mut BTreeMap<Sequence, Rank>) -> Step<bool> {
+    fn rank_lanes(&mut self, queue: &JobQueueRow, ranks: &mut BTreeMap<Sequence, Rank>) -> RuleResult<bool> {
         let mut after = JobKey::new(queue.queue, "lane", "");
         let end = after.end();
         let mut left = LANE_JOBS_COUNTED_MAX;

@@ -1,6 +1,6 @@
 //! Applies several sends and settlements atomically, for stores that have no application transactions.
 
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::job::limits::STEPS_MAX;
 use crate::job::request::check::check_target;
 use crate::job::transaction::Transaction;
@@ -9,7 +9,7 @@ use crate::outcome::Rejection;
 use crate::queue::create::check_range;
 
 impl Transaction<'_> {
-    pub(in crate::job) fn run_steps(&mut self, steps: &[JobStep]) -> Step<JobOutcome> {
+    pub(in crate::job) fn run_steps(&mut self, steps: &[JobStep]) -> RuleResult<JobOutcome> {
         check_range("steps", steps.len(), 1, STEPS_MAX)?;
         let affected = self.each(steps, Self::run_step)?;
         if steps.iter().any(|step| matches!(step, JobStep::Send(..))) {
@@ -18,7 +18,7 @@ impl Transaction<'_> {
         Ok(JobOutcome::Committed(affected))
     }
 
-    fn run_step(&mut self, step: &JobStep) -> Step<u64> {
+    fn run_step(&mut self, step: &JobStep) -> RuleResult<u64> {
         match step {
             JobStep::CancelAll(name) => self.cancel_all(name),
             JobStep::Send(name, new) => {

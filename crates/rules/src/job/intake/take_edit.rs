@@ -1,7 +1,7 @@
 //! Applies changes to jobs that a SQL statement selected. Its transaction has already committed, so a change that no
 //! longer fits the job is skipped and reported.
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{EditAction, JobAction, JobEdit, JobState, SkippedEdit, StartTime, UpdateJobs};
 use crate::planted;
@@ -15,7 +15,7 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    pub(in crate::job) fn take_edit(&mut self, name: &str, edit: &JobEdit) -> Step<()> {
+    pub(in crate::job) fn take_edit(&mut self, name: &str, edit: &JobEdit) -> RuleResult<()> {
         let job = self.core.job_queue(name).map_or(Ok(None), |queue| self.load_id(queue, edit.id))?;
         let is_done = match &job {
             Some(job) => self.edit(job, edit)?,
@@ -29,7 +29,7 @@ impl Transaction<'_> {
     }
 
     /// Returns whether the job is now as the edit requests.
-    fn edit(&mut self, job: &Job, edit: &JobEdit) -> Step<bool> {
+    fn edit(&mut self, job: &Job, edit: &JobEdit) -> RuleResult<bool> {
         let state = job.state();
         let has_started = job.delivery.delivery_count > edit.attempts && !planted!(EditIgnoresStart);
         let is_requeued = edit.state > JobState::Active && state <= JobState::Active;

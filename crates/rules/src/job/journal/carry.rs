@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::{Journal, Place, StepKind, StepView};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobKey, JobValue};
 
 impl Transaction<'_> {
     /// Copies a failed job's journal to its dead letter, which can outlive it.
-    pub(in crate::job) fn keep_journal(&mut self, failed: &Job, letter: &mut Job) -> Step<()> {
+    pub(in crate::job) fn keep_journal(&mut self, failed: &Job, letter: &mut Job) -> RuleResult<()> {
         letter.edit().sent_as.clone_from(&failed.row.sent_as);
         letter.edit().sent_order = failed.first_order();
         let Some(journal) = &failed.row.journal else { return Ok(()) };
@@ -21,7 +21,7 @@ impl Transaction<'_> {
     }
 
     /// Copies a job's parsed input to its failure handler, because a schema can generate values.
-    pub(in crate::job) fn keep_input(&mut self, failed: &Job, handler: &mut Job) -> Step<()> {
+    pub(in crate::job) fn keep_input(&mut self, failed: &Job, handler: &mut Job) -> RuleResult<()> {
         let input_bytes = failed.row.journal.as_ref().map_or(0, |journal| journal.input_bytes);
         self.copy_text(&Place::own(failed).input(), Place::source(handler).input(), input_bytes)?;
         if let Some(source) = handler.edit().source.as_mut().filter(|_| input_bytes > 0) {
@@ -32,7 +32,7 @@ impl Transaction<'_> {
     }
 
     /// Gives the heir of a redriven job the journal that a dead letter has kept, or that of any other job.
-    pub(in crate::job) fn inherit_journal(&mut self, job: &Job, heir: &mut Job) -> Step<()> {
+    pub(in crate::job) fn inherit_journal(&mut self, job: &Job, heir: &mut Job) -> RuleResult<()> {
         heir.edit().sent_as = Some(Box::new(self.sent_as(job)));
         heir.edit().sent_order = job.first_order();
         let is_dead_letter = job.dead_letter_source().is_some();
@@ -53,7 +53,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    fn copy_journal(&mut self, journal: &Journal, from: &Place, to: &Place) -> Step<Box<Journal>> {
+    fn copy_journal(&mut self, journal: &Journal, from: &Place, to: &Place) -> RuleResult<Box<Journal>> {
         let input = self.copy_text(&from.input(), to.input(), journal.input_bytes);
         let steps = self.steps_at(from, 0..journal.length)?;
         self.hold_calls(&steps)?;
@@ -62,7 +62,8 @@ impl Transaction<'_> {
             self.put(to.step(damaged), Some(JobValue::Damaged));
         }
         self.each(&steps, |transaction, step| {
-            let (number, row) = (step.number, &step.row);
+            let number = step.number;
+            let row = &step.row;
             transaction.put_step(to, step);
             let result = transaction.copy_text(&from.result(number), to.result(number), row.result_bytes);
             transaction.copy_text(&from.replay(number), to.replay(number), row.long_replay_bytes).and(result)
@@ -71,7 +72,7 @@ impl Transaction<'_> {
     }
 
     /// Copies a text of this size. The copy of a damaged one is damaged too.
-    fn copy_text(&mut self, from: &JobKey, to: JobKey, bytes: u32) -> Step<()> {
+    fn copy_text(&mut self, from: &JobKey, to: JobKey, bytes: u32) -> RuleResult<()> {
         if bytes > 0 {
             let text = self.text_to_copy(from, bytes.into())?;
             self.put(to, Some(text.map_or(JobValue::Damaged, JobValue::Text)));
@@ -80,7 +81,7 @@ impl Transaction<'_> {
     }
 
     /// Returns these signals with their data, except those whose data is damaged.
-    fn load_signals(&mut self, place: &Place, signals: Vec<StepView>) -> Step<Vec<StepView>> {
+    fn load_signals(&mut self, place: &Place, signals: Vec<StepView>) -> RuleResult<Vec<StepView>> {
         let mut signals = self.each(signals, |transaction, step| {
             let result =
                 transaction.text_to_copy(&place.result(step.number), step.row.result_bytes.into())?;
@@ -91,8 +92,9 @@ impl Transaction<'_> {
     }
 
     /// Makes a queued job start over. It keeps the intact signals that no wait has taken.
-    pub(in crate::job) fn discard_steps(&mut self, job: &Job) -> Step<()> {
-        let (place, mut steps) = (Place::own(job), self.steps_of(job)?);
+    pub(in crate::job) fn discard_steps(&mut self, job: &Job) -> RuleResult<()> {
+        let place = Place::own(job);
+        let mut steps = self.steps_of(job)?;
         steps.retain(|step| step.row.kind == StepKind::Signal && step.row.is_pending());
         let signals = self.load_signals(&place, steps)?;
         let mut next = job.clone();
@@ -107,7 +109,7 @@ impl Transaction<'_> {
         self.replace(job, &next)
     }
 
-    pub(in crate::job) fn erase_journals(&mut self, job: &Job) -> Step<()> {
+    pub(in crate::job) fn erase_journals(&mut self, job: &Job) -> RuleResult<()> {
         if let Some(journal) = &job.row.journal {
             self.erase_steps(&Place::own(job), journal)?;
         }
@@ -117,7 +119,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    fn erase_steps(&mut self, place: &Place, journal: &Journal) -> Step<()> {
+    fn erase_steps(&mut self, place: &Place, journal: &Journal) -> RuleResult<()> {
         self.release_calls(place, journal)?;
         // The results are not loaded, but deleting gigabytes in one commit would stall the store.
         self.charge.written += journal.bytes / 4;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{NewStep, Place, StepAction, StepKind, StepRow, StepState, StepStored, StepView};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::evidence::error_summary;
 use crate::job::limits::RETRY_LIMIT_MAX;
 use crate::job::transaction::{Job, Transaction};
@@ -107,7 +107,7 @@ impl Transaction<'_> {
         job: &Job,
         failure: &StepRow,
         mut step: StepView,
-    ) -> Step<StepStored> {
+    ) -> RuleResult<StepStored> {
         let row = step.edit();
         row.tries = row.tries.max(failure.tries.saturating_add(1));
         row.failed_attempt = failure.failed_attempt;
@@ -134,7 +134,7 @@ impl Transaction<'_> {
         job: &Job,
         action: JobAction,
         target: &JobTarget,
-    ) -> Step<Job> {
+    ) -> RuleResult<Job> {
         let single = target.failed_step.map(|number| ("failed_step", number));
         let listed = target.failed_steps.iter().map(|number| ("failed_steps", *number));
         let mut next = job.clone();
@@ -165,7 +165,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the summary of the error of the step for whose next try a job is suspended.
-    pub(crate) fn error_of_awaited_step(&mut self, job: &Job) -> Step<Option<Box<str>>> {
+    pub(crate) fn error_of_awaited_step(&mut self, job: &Job) -> RuleResult<Option<Box<str>>> {
         let Some(awaited) = job.row.suspension(&job.delivery).filter(|awaited| awaited.kind == StepKind::Run)
         else {
             return Ok(None);
@@ -182,7 +182,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the distinct names of a job's steps whose failures are replayed until the handler passes them on.
-    pub(crate) fn caught_failures(&mut self, job: &Job) -> Step<BTreeSet<Box<str>>> {
+    pub(crate) fn caught_failures(&mut self, job: &Job) -> RuleResult<BTreeSet<Box<str>>> {
         if !job.row.has_binding_failure() {
             return Ok(BTreeSet::new());
         }
@@ -194,7 +194,7 @@ impl Transaction<'_> {
     }
 
     /// Lets a job that runs again repeat the failed calls on which no step depends, and after a failure such timeouts too.
-    pub(in crate::job) fn supersede_unreceived(&mut self, job: &Job, has_failed: bool) -> Step<()> {
+    pub(in crate::job) fn supersede_unreceived(&mut self, job: &Job, has_failed: bool) -> RuleResult<()> {
         if !has_failed && !job.row.has_calls() {
             return Ok(());
         }

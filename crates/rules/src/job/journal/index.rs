@@ -6,7 +6,7 @@
 use std::ops::Bound::Included;
 
 use super::{Journal, StepKind, StepRow, StepView};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::limits::NAME_BYTES_MAX;
 use crate::job::request::check::check_text;
 use crate::job::transaction::charge::ENTRY_BYTES;
@@ -82,7 +82,7 @@ impl Transaction<'_> {
         job: &Job,
         name: &str,
         wanted: &[Option<Wanted<'_>>],
-    ) -> Step<Vec<StepView>> {
+    ) -> RuleResult<Vec<StepView>> {
         let unindexed = self.steps_from(job, job.indexed_steps());
         // No step has an invalid name, and a store may not accept one in a key.
         if job.indexed_steps() == 0 || check_text("name", Some(name), NAME_BYTES_MAX).is_err() {
@@ -100,12 +100,12 @@ impl Transaction<'_> {
         Ok(steps)
     }
 
-    fn indexed_step(&mut self, job: &Job, entry: &JobValue) -> Step<Option<StepView>> {
+    fn indexed_step(&mut self, job: &Job, entry: &JobValue) -> RuleResult<Option<StepView>> {
         self.step_of(job, entry.count().saturating_sub(1) as u32)
     }
 
     /// Also deletes the entries of the steps that it finds to have ended, so that each is passed over once.
-    fn first_pending(&mut self, job: &Job, prefix: &JobKey) -> Step<Option<StepView>> {
+    fn first_pending(&mut self, job: &Job, prefix: &JobKey) -> RuleResult<Option<StepView>> {
         let mut page_size = 2;
         loop {
             let page = self.scan(Included(prefix), &prefix.end(), page_size)?;
@@ -132,7 +132,7 @@ impl Transaction<'_> {
     }
 
     /// Adds a job's latest steps to its index, if there are enough of them. The caller saves the job.
-    pub(super) fn extend_index(&mut self, job: &mut Job) -> Step<()> {
+    pub(super) fn extend_index(&mut self, job: &mut Job) -> RuleResult<()> {
         let Journal { length, indexed, .. } = *job.journal_mut();
         if ((length - indexed) as usize) < UNINDEXED_MAX.min(self.core.step_jobs()) {
             return Ok(());
@@ -151,7 +151,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    pub(in crate::job) fn erase_step_index(&mut self, job: &Job) -> Step<()> {
+    pub(in crate::job) fn erase_step_index(&mut self, job: &Job) -> RuleResult<()> {
         if job.indexed_steps() > 0 {
             let prefix = job.step_index();
             for (key, _) in self.scan(Included(&prefix), &prefix.end(), usize::MAX)? {

@@ -1,12 +1,12 @@
 //! A job's parsed input, which is stored so that its schema runs once. It counts towards the journal's size, but is no step.
 
 use super::{NewStep, Place, StepStored};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::JobValue;
 use crate::job::transaction::{Job, Transaction};
 
 impl Transaction<'_> {
-    pub(super) fn store_input(&mut self, job: &Job, new: &NewStep) -> Step<StepStored> {
+    pub(super) fn store_input(&mut self, job: &Job, new: &NewStep) -> RuleResult<StepStored> {
         if job.row.has_input() {
             return Ok(StepStored::InputFound);
         }

@@ -2,12 +2,12 @@
 //! wait can be reopened.
 
 use super::{NewStep, Place, StepAction, StepKind, StepRow, StepState, StepStored, StepView};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Transaction};
 use crate::planted;
 
 impl Transaction<'_> {
-    pub(super) fn address_step(&mut self, job: &Job, number: u32, new: &NewStep) -> Step<StepStored> {
+    pub(super) fn address_step(&mut self, job: &Job, number: u32, new: &NewStep) -> RuleResult<StepStored> {
         let step = self.step_of(job, number)?;
         self.check_no_damage(job)?;
         let Some(mut step) = step.filter(|step| step.row.name == new.name) else {
@@ -32,7 +32,7 @@ impl Transaction<'_> {
         }
     }
 
-    fn receive(&mut self, job: &Job, old: &StepView, new: &NewStep) -> Step<StepStored> {
+    fn receive(&mut self, job: &Job, old: &StepView, new: &NewStep) -> RuleResult<StepStored> {
         let mut step = old.clone();
         step.edit().order = new.order;
         if new.replay.is_some() {
@@ -48,7 +48,7 @@ impl Transaction<'_> {
         Ok(StepStored::Stored(StepView { result, long_replay: None, ..step }, None))
     }
 
-    fn cancel_wait(&mut self, job: &Job, mut step: StepView) -> Step<StepStored> {
+    fn cancel_wait(&mut self, job: &Job, mut step: StepView) -> RuleResult<StepStored> {
         let has_signal = step.row.kind == StepKind::Wait && step.row.state == StepState::Completed;
         if has_signal && !planted!(CancelledWaitKeepsSignal) {
             self.return_signal(job, &mut step)?;
@@ -71,7 +71,7 @@ impl Transaction<'_> {
         cancelled: &StepRow,
         mut step: StepView,
         signal: Option<StepView>,
-    ) -> Step<StepStored> {
+    ) -> RuleResult<StepStored> {
         let place = Place::own(job);
         let row = step.edit();
         row.started_at = cancelled.started_at;

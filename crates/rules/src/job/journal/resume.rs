@@ -5,7 +5,7 @@ use std::ops::Bound::{Excluded, Included};
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::QueueNumber;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{Fetch, JobKey, JobQueueRow, JobRef, JobValue, JobWhy, Policy};
@@ -95,9 +95,9 @@ impl Transaction<'_> {
         fetch: &Fetch,
         after: &mut Option<JobKey>,
         ahead: usize,
-    ) -> Step<Option<JobRef>> {
-        let (start, end) =
-            (resumed(queue.queue, fetch.max_priority), resumed(queue.queue, fetch.min_priority).end());
+    ) -> RuleResult<Option<JobRef>> {
+        let start = resumed(queue.queue, fetch.max_priority);
+        let end = resumed(queue.queue, fetch.min_priority).end();
         let found = self.first(after.as_ref().map_or(Included(&start), Excluded), &end, ahead)?;
         let Some((key, job)) = found.and_then(|(key, value)| Some((key, value.job()?))) else {
             return Ok(None);
@@ -107,7 +107,7 @@ impl Transaction<'_> {
     }
 
     /// Returns why a job could not take its key.
-    pub(in crate::job) fn why_key_is_busy(&mut self, job: &Job) -> Step<JobWhy> {
+    pub(in crate::job) fn why_key_is_busy(&mut self, job: &Job) -> RuleResult<JobWhy> {
         if job.queue.policy == Policy::Singleton
             && let Some(holder) = self.get_ref(&job.unique("active"))?
             && let Some(holder) = self.load(&job.queue, holder)?

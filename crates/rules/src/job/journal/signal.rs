@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::index::Wanted;
 use super::{Place, StepKind, StepRow, StepState, StepView};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::QueueNumber;
 use crate::job::limits::{NAME_BYTES_MAX, OUTPUT_BYTES_MAX};
 use crate::job::request::check::{check_bytes, check_text};
@@ -72,7 +72,7 @@ fn first_pending_wait(steps: Vec<StepView>, name: &str) -> Option<StepView> {
 }
 
 impl Transaction<'_> {
-    pub(in crate::job) fn signal(&mut self, name: &str, new: &NewSignal) -> Step<JobOutcome> {
+    pub(in crate::job) fn signal(&mut self, name: &str, new: &NewSignal) -> RuleResult<JobOutcome> {
         self.core.job_queue(name)?;
         check_text("name", Some(&new.name), NAME_BYTES_MAX)?;
         check_text("idempotency_key", new.idempotency_key.as_deref(), NAME_BYTES_MAX)?;
@@ -82,7 +82,7 @@ impl Transaction<'_> {
         job.map_or(Ok(Signalled::Missing), |job| self.add_signal(job, new)).map(JobOutcome::Signalled)
     }
 
-    fn add_signal(&mut self, job: Job, new: &NewSignal) -> Step<Signalled> {
+    fn add_signal(&mut self, job: Job, new: &NewSignal) -> RuleResult<Signalled> {
         let queue = self.core.name_of(job.queue.queue);
         let sent = |created| Signalled::Sent { queue, id: job.row.id, created };
         let repeat = new.idempotency_key.as_deref().map(Wanted::Keyed);
@@ -128,13 +128,13 @@ impl Transaction<'_> {
         if self.core.space_exhausted || self.core.space_low && !is_awaited {
             return Err(Rejection::StorageFull);
         }
-        let (held, more) =
-            (Totals { messages: 0, ..self.core.totals }, Totals { messages: 0, bytes: signal.size_bytes() });
+        let held = Totals { messages: 0, ..self.core.totals };
+        let more = Totals { messages: 0, bytes: signal.size_bytes() };
         if is_awaited { Ok(()) } else { self.core.check_room(held, more) }
     }
 
     /// Returns a job, or the one that continues it after its redrives.
-    fn job_or_heir(&mut self, name: &str, id: JobId) -> Step<Option<Job>> {
+    fn job_or_heir(&mut self, name: &str, id: JobId) -> RuleResult<Option<Job>> {
         let Ok(queue) = self.core.job_queue(name) else { return Ok(None) };
         match self.load_id(queue, id)? {
             Some(job) => self.last_heir(job).map(Some),
@@ -143,7 +143,7 @@ impl Transaction<'_> {
     }
 
     /// Follows a job through its redrives. Each heir is newer than the last, which rules out a cycle of reused IDs.
-    pub(in crate::job) fn last_heir(&mut self, mut job: Job) -> Step<Job> {
+    pub(in crate::job) fn last_heir(&mut self, mut job: Job) -> RuleResult<Job> {
         while let Some(successor) = job.row.redriven_as()
             && let Ok(queue) = self.core.job_queue(&successor.queue)
             && let Some(heir) = self.load_id(queue, successor.id)?
@@ -159,7 +159,7 @@ impl Transaction<'_> {
         Ok(heir.filter(|heir| heir.delivery.entered > job.delivery.entered).unwrap_or(job))
     }
 
-    pub(in crate::job) fn heir_of(&mut self, first: &SentAs) -> Step<Option<Job>> {
+    pub(in crate::job) fn heir_of(&mut self, first: &SentAs) -> RuleResult<Option<Job>> {
         let Some(heir) = self.last_ref(&first.heirs(QueueNumber::NONE))? else { return Ok(None) };
         let heir = self.delivery(heir.delivery)?.and_then(|row| self.job_of(row));
         Ok(heir.filter(|heir| !self.has_expired(heir) && !planted!(HeirNotFound)))
@@ -177,7 +177,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the distinct names of the signals that no wait has taken.
-    pub(crate) fn pending_signals(&mut self, job: &Job) -> Step<BTreeSet<Box<str>>> {
+    pub(crate) fn pending_signals(&mut self, job: &Job) -> RuleResult<BTreeSet<Box<str>>> {
         let journal = job.row.journal.as_ref().filter(|journal| journal.signals > 0);
         let steps = self.steps_at(&Place::own(job), 0..journal.map_or(0, |journal| journal.length))?;
         let pending = steps.iter().filter(|step| step.row.kind == StepKind::Signal && step.row.is_pending());
@@ -185,7 +185,7 @@ impl Transaction<'_> {
     }
 
     /// Takes a wait's signal back, and gives it to the next wait if there is one. The caller writes `wait`.
-    pub(super) fn return_signal(&mut self, job: &Job, wait: &mut StepView) -> Step<()> {
+    pub(super) fn return_signal(&mut self, job: &Job, wait: &mut StepView) -> RuleResult<()> {
         let place = Place::own(job);
         let data = self.journal_text_to_copy(job, &place.result(wait.number), wait.row.result_bytes);
         let others = self.candidate_steps(job, &wait.row.name, &[Some(Wanted::FirstPending(StepKind::Wait))]);
@@ -207,7 +207,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    fn signal_of(&mut self, job: &Job, wait: &StepRow) -> Step<Option<StepView>> {
+    fn signal_of(&mut self, job: &Job, wait: &StepRow) -> RuleResult<Option<StepView>> {
         if let Some((number, _)) = wait.signal {
             return self.step_of(job, number);
         }
@@ -218,7 +218,8 @@ impl Transaction<'_> {
 
     /// Completes a signal and a wait. The data moves to the wait, so the journal's size stays the same.
     pub(super) fn deliver(&mut self, place: &Place, mut signal: StepView, wait: &mut StepView) {
-        let (from, to) = (Arc::make_mut(&mut signal.row), Arc::make_mut(&mut wait.row));
+        let from = Arc::make_mut(&mut signal.row);
+        let to = Arc::make_mut(&mut wait.row);
         from.complete(self.now);
         to.complete(self.now);
         to.signal = Some((signal.number, from.started_at));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::index::Wanted;
 use super::{AfterFailure, Place, StepKind, StepRow, StepState, StepView};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::id::LeaseGeneration;
 use crate::job::limits::{NAME_BYTES_MAX, PAGE_BYTES, SPAN_MAX, STEPS_LOADED_BYTES_MAX};
 use crate::job::request::check::{check_count, check_span, check_text};
@@ -139,7 +139,7 @@ pub(super) fn refusal(job: &Job, step: &StepRow, replaced: Option<&StepRow>) -> 
 }
 
 impl Transaction<'_> {
-    pub(in crate::job) fn store_steps(&mut self, name: &str, steps: &[NewStep]) -> Step<JobOutcome> {
+    pub(in crate::job) fn store_steps(&mut self, name: &str, steps: &[NewStep]) -> RuleResult<JobOutcome> {
         let queue = self.core.job_queue(name)?;
         check_count("steps", steps.len())?;
         steps.iter().try_for_each(NewStep::check)?;
@@ -158,7 +158,7 @@ impl Transaction<'_> {
         Ok(JobOutcome::StepsStored(stored))
     }
 
-    fn store_step(&mut self, queue: &Arc<JobQueueRow>, new: &NewStep) -> Step<StepStored> {
+    fn store_step(&mut self, queue: &Arc<JobQueueRow>, new: &NewStep) -> RuleResult<StepStored> {
         let generation = (!planted!(StaleStepStored)).then_some(new.generation);
         let Some(job) = self.target(queue, &JobTarget { id: new.id, generation, ..JobTarget::default() })?
         else {
@@ -183,13 +183,18 @@ impl Transaction<'_> {
         Ok(stored)
     }
 
-    pub(super) fn found(&mut self, job: &Job, step: StepView) -> Step<StepStored> {
+    pub(super) fn found(&mut self, job: &Job, step: StepView) -> RuleResult<StepStored> {
         let retry_limit = job.limit_renewed_by(&step.row);
         Ok(StepStored::Found(self.with_result(job, step)?, retry_limit))
     }
 
     /// Returns whether a step of an active job had succeeded before its current run.
-    pub(in crate::job) fn has_replayed(&mut self, job: &Job, name: &str, occurrence: u32) -> Step<bool> {
+    pub(in crate::job) fn has_replayed(
+        &mut self,
+        job: &Job,
+        name: &str,
+        occurrence: u32,
+    ) -> RuleResult<bool> {
         let steps =
             self.candidate_steps(job, name, &[Some(Wanted::Occurrence(StepKind::Run, occurrence))])?;
         Ok(steps.iter().map(|step| &step.row).any(|row| {
@@ -200,10 +205,11 @@ impl Transaction<'_> {
         }))
     }
 
-    fn store_by_name(&mut self, job: &Job, new: &NewStep) -> Step<StepStored> {
+    fn store_by_name(&mut self, job: &Job, new: &NewStep) -> RuleResult<StepStored> {
         let early_signal = (new.kind == StepKind::Wait).then_some(Wanted::FirstPending(StepKind::Signal));
         let wanted = [Some(Wanted::Occurrence(new.kind, new.occurrence)), early_signal];
-        let (place, steps) = (Place::own(job), self.candidate_steps(job, &new.name, &wanted)?);
+        let place = Place::own(job);
+        let steps = self.candidate_steps(job, &new.name, &wanted)?;
         self.check_no_damage(job)?;
         let stored = steps
             .iter()

@@ -1,7 +1,7 @@
 //! Suspends a job until one of its sleeps or waits ends, and wakes it.
 
 use super::{Place, StepKind, StepPage, Suspension};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::limits::SPAN_MAX;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobId, JobOutcome, JobState, Policy, Span};
@@ -33,7 +33,7 @@ impl Transaction<'_> {
         job: &mut Job,
         numbers: &[u32],
         resume_after: Option<Span>,
-    ) -> Step<Timestamp> {
+    ) -> RuleResult<Timestamp> {
         let steps = self.each(numbers, |transaction, number| transaction.step_of(job, *number))?;
         // The job is about to fail, which must not keep the other jobs of the request from being released.
         if self.has_met_damage(job) {
@@ -69,7 +69,7 @@ impl Transaction<'_> {
     }
 
     /// Lets a job run again without ending a wait, for a branch of its handler that was still at work.
-    pub(in crate::job) fn linger(&mut self, queue: &str, id: JobId, linger: Span) -> Step<JobOutcome> {
+    pub(in crate::job) fn linger(&mut self, queue: &str, id: JobId, linger: Span) -> RuleResult<JobOutcome> {
         let Some(job) = self.load_id(self.core.job_queue(queue)?, id)? else {
             return Ok(JobOutcome::Steps(None));
         };
@@ -81,7 +81,12 @@ impl Transaction<'_> {
     }
 
     /// Ends a job's sleeps, waits and retry delays as their deadlines would, or only those and the calls with a name.
-    pub(in crate::job) fn wake(&mut self, queue: &str, id: JobId, name: Option<&str>) -> Step<JobOutcome> {
+    pub(in crate::job) fn wake(
+        &mut self,
+        queue: &str,
+        id: JobId,
+        name: Option<&str>,
+    ) -> RuleResult<JobOutcome> {
         let Some(job) = self.load_id(self.core.job_queue(queue)?, id)? else {
             return Ok(JobOutcome::Steps(None));
         };

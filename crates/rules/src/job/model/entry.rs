@@ -218,7 +218,8 @@ impl JobRange {
         &self,
         entries: impl Iterator<Item = Result<(JobEntry, usize), E>>,
     ) -> Result<(Self, Vec<JobEntry>), E> {
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for entry in entries.take(self.limit) {
             let (entry, size) = entry?;
             found.push(entry);
@@ -316,17 +317,17 @@ impl JobValue {
             | Self::Group(_)
             | Self::Ref(_) => 0,
             Self::History(attempts) => {
-                let text = |own: &Attempt| {
-                    own.queue.len()
-                        + own
+                let text = |attempt: &Attempt| {
+                    attempt.queue.len()
+                        + attempt
                             .error
                             .iter()
-                            .chain(&own.worker)
-                            .chain(&own.step)
+                            .chain(&attempt.worker)
+                            .chain(&attempt.step)
                             .map(|text| text.len())
                             .sum::<usize>()
                 };
-                attempts.iter().map(|own| size_of::<Attempt>() + text(own)).sum()
+                attempts.iter().map(|attempt| size_of::<Attempt>() + text(attempt)).sum()
             }
             Self::Page(page) => page.size_bytes() as usize,
             Self::Report(report) => report.size_bytes(),

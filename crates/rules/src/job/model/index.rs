@@ -102,7 +102,8 @@ impl JobRange<IndexKey> {
     /// Returns the bounds. A range lies within one index, and one of ready or deferred jobs ends with a whole priority.
     #[must_use]
     pub fn bounds(&self) -> IndexBounds {
-        let (first, last) = (self.from.position + u128::from(self.from.is_after), self.until.position);
+        let first = self.from.position + u128::from(self.from.is_after);
+        let last = self.until.position;
         let signed = |number: u128| i64::try_from(number).unwrap_or(i64::MAX);
         let priority = |position: u128| signed(position >> 64) - i64::from(i32::MAX);
         let listed = |state| {

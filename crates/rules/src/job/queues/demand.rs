@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Included;
 use std::sync::Arc;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::QueueNumber;
 use crate::job::fetch::rate::named::Rooms;
 use crate::job::limits::JOBS_MAX;
@@ -28,7 +28,7 @@ impl JobQueueRow {
 impl Core {
     /// Returns the demand of each named queue or group, or `None` for one that does not exist. Queues that share a limit
     /// take its room in that order.
-    pub(crate) fn demand_of(&self, names: &[Box<str>], stamp: &Stamp) -> Step<Vec<Option<u64>>> {
+    pub(crate) fn demand_of(&self, names: &[Box<str>], stamp: &Stamp) -> RuleResult<Vec<Option<u64>>> {
         check_count("queues", names.len())?;
         let queues = names.iter().map(|name| self.queues.get(&self.existing_reader(name).ok()?));
         self.rehearse(stamp, |transaction| {
@@ -65,8 +65,9 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    fn demand(&mut self, queue: &QueueState, rooms: &mut Rooms) -> Step<u64> {
-        let (core, counters) = (self.core, self.core.counters_of(queue));
+    fn demand(&mut self, queue: &QueueState, rooms: &mut Rooms) -> RuleResult<u64> {
+        let core = self.core;
+        let counters = self.core.counters_of(queue);
         let most = core.within_concurrency(queue, &counters);
         let Some(row) = core.jobs.queues.get(&queue.number()).filter(|_| most > 0) else {
             return Ok(counters.leased + most);
@@ -89,7 +90,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the number of keys that can start a job.
-    fn free_keys(&mut self, queue: &Arc<JobQueueRow>) -> Step<u64> {
+    fn free_keys(&mut self, queue: &Arc<JobQueueRow>) -> RuleResult<u64> {
         let ready = IndexKey::start(queue.queue, JobIndex::Ready);
         let heads = self.scan(Included(&ready), &ready.end(), JOBS_MAX)?;
         let heads = self.each(heads.iter().filter_map(|(_, head)| head.job()), |transaction, head| {
@@ -106,7 +107,8 @@ impl Transaction<'_> {
             let room = room.unwrap_or(Ok(u64::MAX))?;
             Ok((!is_busy).then_some((job, room)))
         })?;
-        let (mut keys, mut by_group) = (BTreeSet::new(), BTreeMap::new());
+        let mut keys = BTreeSet::new();
+        let mut by_group = BTreeMap::new();
         for (job, room) in heads.iter().flatten() {
             let started = by_group.entry(job.row.group.as_ref().map(|group| &group.id)).or_insert(0);
             if *started < *room && keys.insert(job.key()) {
@@ -117,7 +119,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the number of ready jobs for which their groups have no room.
-    fn beyond_group_limits(&mut self, queue: &JobQueueRow) -> Step<u64> {
+    fn beyond_group_limits(&mut self, queue: &JobQueueRow) -> RuleResult<u64> {
         let prefix = JobKey::group(queue.queue, "");
         let groups = self.scan(Included(&prefix), &prefix.end(), JOBS_MAX)?;
         let groups =
@@ -130,7 +132,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the tier of a group's first lane, if workers set limits by tier.
-    fn limiting_tier(&mut self, queue: QueueNumber, group: &str) -> Step<Option<Box<str>>> {
+    fn limiting_tier(&mut self, queue: QueueNumber, group: &str) -> RuleResult<Option<Box<str>>> {
         if self.core.jobs.group_limits.get(&queue).is_none_or(|limit| limit.tiers.is_empty()) {
             return Ok(None);
         }
@@ -140,7 +142,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the number of jobs that a group's rate limit, its breaker and the limit that workers last asked for let it start.
-    fn group_room(&mut self, queue: &JobQueueRow, group: &str, tier: Option<&str>) -> Step<u64> {
+    fn group_room(&mut self, queue: &JobQueueRow, group: &str, tier: Option<&str>) -> RuleResult<u64> {
         let by_rate = queue.group_rate_limit.map_or(Ok(u64::MAX), |limit| self.room(queue, limit, group));
         let room = self.breaker_demand(queue, Some(group))?.min(by_rate?);
         let Some(limit) = self.core.jobs.group_limits.get(&queue.queue) else { return Ok(room) };

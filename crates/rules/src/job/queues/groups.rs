@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::request::check::check_count;
@@ -64,7 +64,8 @@ impl JobKey {
 impl Job {
     /// Returns its group and what it adds to that group's counts, if anything.
     fn share(&self, counted_to: Sequence) -> Option<(&str, GroupCounts)> {
-        let (group, is_counted) = (self.row.group.as_ref()?, self.delivery.entered < counted_to);
+        let group = self.row.group.as_ref()?;
+        let is_counted = self.delivery.entered < counted_to;
         let share = GroupCounts {
             queued: (is_counted && self.state().is_queued()).into(),
             ready: (is_counted && self.is_due()).into(),
@@ -88,14 +89,14 @@ impl Core {
         after: Option<&str>,
         limit: usize,
         stamp: &Stamp,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         let queue = self.job_queue(name)?;
         check_count("page_size", limit)?;
         if queue.has_uncounted_jobs() {
             self.wait_for_background(call, stamp)?;
         }
-        let (prefix, after) =
-            (JobKey::group(queue.queue, ""), after.map(|id| JobKey::group(queue.queue, id)));
+        let prefix = JobKey::group(queue.queue, "");
+        let after = after.map(|id| JobKey::group(queue.queue, id));
         let from = after.as_ref().map_or(Included(&prefix), Excluded);
         let found = self.rehearse(stamp, |transaction| transaction.scan(from, &prefix.end(), limit))?;
         let groups =
@@ -108,14 +109,14 @@ impl Core {
         name: &str,
         groups: &[Box<str>],
         stamp: &Stamp,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         let queue = self.job_queue(name)?.queue;
         self.await_ready_heads(&[queue])?;
         self.rehearse(stamp, |transaction| transaction.longest_waits(queue, groups))
     }
 
     /// Adds a page of the jobs that version 0.3 queued to the counts of their groups.
-    pub(crate) fn count_groups(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn count_groups(&mut self, number: QueueNumber, stamp: &Stamp) -> RuleResult<()> {
         let Some(queue) = self.jobs.queues.get(&number).cloned() else { return Ok(()) };
         let counted_to = self.maintain(stamp, |transaction| transaction.count_page(&queue))?;
         self.edit_job_queue(number, |row| row.groups_counted_to = counted_to);
@@ -124,7 +125,11 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    pub(in crate::job) fn group_counts(&mut self, queue: QueueNumber, group: &str) -> Step<GroupCounts> {
+    pub(in crate::job) fn group_counts(
+        &mut self,
+        queue: QueueNumber,
+        group: &str,
+    ) -> RuleResult<GroupCounts> {
         Ok(GroupCounts::of(self.get(&JobKey::group(queue, group))?.as_ref()))
     }
 
@@ -134,7 +139,7 @@ impl Transaction<'_> {
         queue: &JobQueueRow,
         old: Option<&Job>,
         new: Option<&Job>,
-    ) -> Step<Vec<(JobKey, Option<JobValue>)>> {
+    ) -> RuleResult<Vec<(JobKey, Option<JobValue>)>> {
         let none = GroupCounts::default();
         let changes = match [old, new].map(|job| job?.share(queue.groups_counted_to)) {
             [old, new] if old == new => return Ok(Vec::new()),
@@ -151,8 +156,8 @@ impl Transaction<'_> {
     }
 
     /// Returns the order at which the next page starts.
-    fn count_page(&mut self, queue: &Arc<JobQueueRow>) -> Step<Sequence> {
-        let counters = self.core.queues.get(&queue.queue).map(|own| own.counters).unwrap_or_default();
+    fn count_page(&mut self, queue: &Arc<JobQueueRow>) -> RuleResult<Sequence> {
+        let counters = self.core.queues.get(&queue.queue).map(|state| state.counters).unwrap_or_default();
         // A ready job with a group is in a lane.
         if counters.delayed == 0 && self.first_ref(&JobKey::new(queue.queue, "lane", ""))?.is_none() {
             return Ok(Sequence::LAST);
@@ -171,7 +176,7 @@ impl Transaction<'_> {
     }
 
     /// Returns each group's longest wait among the heads of its lanes and of the queue.
-    fn longest_waits(&mut self, queue: QueueNumber, groups: &[Box<str>]) -> Step<JobOutcome> {
+    fn longest_waits(&mut self, queue: QueueNumber, groups: &[Box<str>]) -> RuleResult<JobOutcome> {
         let core = self.core;
         let mut at_head = BTreeMap::<&str, Timestamp>::new();
         let head = core.queues.get(&queue).into_iter().flat_map(|queue| queue.ready.iter());
@@ -183,7 +188,7 @@ impl Transaction<'_> {
                     .or_insert(row.due_at);
             }
         }
-        let wait = |transaction: &mut Self, group: &str| -> Step<Option<Duration>> {
+        let wait = |transaction: &mut Self, group: &str| -> RuleResult<Option<Duration>> {
             let since = transaction
                 .lanes_ready_since(queue, group)?
                 .into_iter()
@@ -195,14 +200,15 @@ impl Transaction<'_> {
     }
 
     /// Finds only the lanes without a singleton key, because the key comes first in a lane's name.
-    fn lanes_ready_since(&mut self, queue: QueueNumber, group: &str) -> Step<Option<Timestamp>> {
+    fn lanes_ready_since(&mut self, queue: QueueNumber, group: &str) -> RuleResult<Option<Timestamp>> {
         let mut from = JobKey::lanes_of(queue, group);
-        let (end, mut heads) = (from.end(), Vec::new());
+        let end = from.end();
+        let mut heads = Vec::new();
         while heads.len() < LANES_READ
             && let Some((key, value)) = self.first(Included(&from), &end, 1)?
         {
             heads.extend(value.job());
-            from = JobKey(key.0.trim_end_matches(|own| own != JobKey::SEPARATOR).into()).end();
+            from = JobKey(key.0.trim_end_matches(|letter| letter != JobKey::SEPARATOR).into()).end();
         }
         let rows = self.each(heads, |transaction, head| transaction.delivery(head.delivery))?;
         Ok(rows.into_iter().flatten().map(|row| row.due_at).min())

@@ -15,8 +15,9 @@ use crate::job::{
 };
 use crate::time::Timestamp;
 
-/// A request about jobs. The first field is the queue's name unless the variant says otherwise. Each command is
+/// A request about jobs. An unnamed `Box<str>` is the queue's name unless the variant says otherwise. Each command is
 /// atomic. To delete a job queue, use [`crate::Command::DeleteQueue`].
+#[allow(missing_docs, reason = "each variant's comment covers its fields")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum JobCommand {
     /// Adds jobs to the batch with this ID, or seals it.
@@ -25,28 +26,28 @@ pub enum JobCommand {
     AwaitBacklogs(Vec<Box<str>>),
     /// Reads the batch with this ID once its cancellation is done, or after 2 s.
     AwaitCancellation(JobId),
-    /// Lists up to this many keys, after the given one, that a failed job blocks in a FIFO queue.
-    BlockedKeys(Box<str>, Option<Box<str>>, usize),
+    /// Lists up to `limit` keys, after `after`, that a failed job blocks in a FIFO queue.
+    BlockedKeys { queue: Box<str>, after: Option<Box<str>>, limit: usize },
     /// Opens a call of an active job, or sends more of its children. It takes as many as fit in one transaction.
     Call(Box<str>, Arc<NewCall>),
     /// Cancels the batch with this ID. Later commits cancel its members.
     CancelBatch(JobId),
     /// Lists a page of a call's outcomes.
     Children(Box<str>, ChildQuery),
-    /// Closes the circuit breaker of a queue's group, or with `None` all the queue's breakers.
-    CloseBreaker(Box<str>, Option<Box<str>>),
+    /// Closes the circuit breaker of `group`, or with `None` all the queue's breakers.
+    CloseBreaker { queue: Box<str>, group: Option<Box<str>> },
     /// Applies up to 10,000 steps in order, in any queues. If one fails, none is applied.
     Commit(Vec<JobStep>),
     /// Creates a batch with its first members.
     CreateBatch(Box<NewBatch>, Box<AddMembers>),
-    /// Creates a job queue with a policy.
-    CreateQueue(Box<str>, Policy, Box<JobQueueChange>),
+    /// Creates a job queue.
+    CreateQueue { queue: Box<str>, policy: Policy, settings: Box<JobQueueChange> },
     /// Declares queues and their tasks.
     Declare(Box<Declare>),
     /// Deletes the limit with this name, unless a queue uses it.
     DeleteLimit(Box<str>),
-    /// Deletes the schedule with this key, if it exists.
-    DeleteSchedule(Box<str>, Box<str>),
+    /// Deletes the schedule with `key`, if it exists.
+    DeleteSchedule { queue: Box<str>, key: Box<str> },
     /// Leases jobs.
     Fetch(Box<str>, Fetch),
     /// Reads a page of jobs in creation order.
@@ -55,8 +56,8 @@ pub enum JobCommand {
     FirstFlows(Vec<Range<JobId>>),
     /// Creates jobs that depend on each other. If any is refused, none is created.
     Flow(Vec<FlowJob>),
-    /// Waits for up to 20 s until one of up to 1,000 jobs, in any queues, has an event.
-    Follow(Vec<FollowedJob>, Span),
+    /// Waits for up to `wait`, at most 20 s, until one of up to 1,000 jobs, in any queues, has an event.
+    Follow { jobs: Vec<FollowedJob>, wait: Span },
     /// Reads the batch with this ID.
     GetBatch(JobId),
     /// Lists the stored jobs of the flow with this ID, in creation order.
@@ -65,32 +66,32 @@ pub enum JobCommand {
     GetLimit(Box<str>),
     /// Reads a job queue.
     GetQueue(Box<str>),
-    /// Finds the longest wait of each of these groups.
-    GroupWaits(Box<str>, Vec<Box<str>>),
-    /// Starts no job before this time or that of an earlier hold. `None` ends the hold.
-    Hold(Box<str>, Option<StartTime>),
+    /// Finds the longest wait of each of `groups`.
+    GroupWaits { queue: Box<str>, groups: Vec<Box<str>> },
+    /// Starts no job before `until` or the end of an earlier hold. `None` ends the hold.
+    Hold { queue: Box<str>, until: Option<StartTime> },
     /// The same for one group. If the queue's limit is per group, it applies to all the queues of that limit.
-    HoldGroup(Box<str>, Box<str>, Option<StartTime>),
-    /// The same for all the queues of the limit with this name, or for one group in them.
-    HoldLimit(Box<str>, Option<Box<str>>, Option<StartTime>),
+    HoldGroup { queue: Box<str>, group: Box<str>, until: Option<StartTime> },
+    /// The same for all the queues of a named limit, or for one group in them.
+    HoldLimit { limit: Box<str>, group: Option<Box<str>>, until: Option<StartTime> },
     /// The same for all the queues that share this queue's limit.
-    HoldLimitOf(Box<str>, Option<StartTime>),
+    HoldLimitOf { queue: Box<str>, until: Option<StartTime> },
     /// Makes a suspended job ready without ending a wait, and raises its [`crate::job::Journal::linger`].
-    Linger(Box<str>, JobId, Span),
-    /// Lists up to this many batches that are older than the given one.
-    ListBatches(Option<JobId>, usize),
-    /// Lists up to this many groups after the given one, by ID.
-    ListGroups(Box<str>, Option<Box<str>>, usize),
+    Linger { queue: Box<str>, job: JobId, linger: Span },
+    /// Lists up to `limit` batches that are older than `after`.
+    ListBatches { after: Option<JobId>, limit: usize },
+    /// Lists up to `limit` groups after `after`, by ID.
+    ListGroups { queue: Box<str>, after: Option<Box<str>>, limit: usize },
     /// Lists the named limits.
     ListLimits,
-    /// Lists up to this many job queues after the given name.
-    ListQueues(Option<Box<str>>, usize),
-    /// Lists up to this many schedules, of one queue or all, after the given [`crate::job::ScheduleRow::id`].
-    ListSchedules(Option<Box<str>>, Option<Box<str>>, usize),
-    /// Pauses the schedule with this key, or with `false` resumes it.
-    PauseSchedule(Box<str>, Box<str>, bool),
-    /// Sends a job to every queue that subscribes to this event. A seed determines its ID in each.
-    Publish(Box<str>, Box<NewJob>, Option<JobId>),
+    /// Lists up to `limit` job queues after `after`, by name.
+    ListQueues { after: Option<Box<str>>, limit: usize },
+    /// Lists up to `limit` schedules, of one queue or all, after the [`crate::job::ScheduleRow::id`] `after`.
+    ListSchedules { queue: Option<Box<str>>, after: Option<Box<str>>, limit: usize },
+    /// Pauses or resumes the schedule with `key`.
+    PauseSchedule { queue: Box<str>, key: Box<str>, is_paused: bool },
+    /// Sends a job to every queue that subscribes to `event`. A seed determines its ID in each.
+    Publish { event: Box<str>, job: Box<NewJob>, id_seed: Option<JobId> },
     /// Deletes the page of jobs that [`JobCommand::Find`] would return.
     Purge(Box<str>, Find),
     /// Creates or changes the limit with this name.
@@ -100,40 +101,40 @@ pub enum JobCommand {
     /// Replaces queued dead letters with new jobs in another queue.
     Redrive(Box<str>, Redrive),
     /// Lists a job's parents or children, or a page of them with their outputs.
-    Related(Box<str>, JobId, Relation, Option<OutputPage>),
+    Related { queue: Box<str>, job: JobId, relation: Relation, page: Option<OutputPage> },
     /// Stores the progress, log lines and chunks of a job's latest attempt.
     Report(Box<str>, Box<NewReport>),
-    /// Reads up to this many samples of any queue or group between two inclusive times, newest first.
-    Samples(Box<str>, Timestamp, Timestamp, usize),
+    /// Reads up to `limit` samples of any queue or group between two inclusive times, newest first.
+    Samples { queue: Box<str>, from: Timestamp, to: Timestamp, limit: usize },
     /// Reads a page of the jobs of one queue or all, in any order.
     Search(Box<Search>),
     /// Sends jobs. One that is refused does not affect the others.
     Send(Box<str>, Vec<NewJob>),
-    /// As [`JobCommand::Send`] if the queue has the job with this ID, and otherwise returns no results. It keeps the
+    /// As [`JobCommand::Send`] if the queue has the job `after`, and otherwise returns no results. It keeps the
     /// order of a client's sends while several are in flight.
-    SendAfter(Box<str>, Vec<NewJob>, JobId),
+    SendAfter { queue: Box<str>, jobs: Vec<NewJob>, after: JobId },
     /// Changes the state of jobs.
     Settle(Box<str>, SettleJobs),
     /// Changes the state of up to 1,000 jobs in any queues, and skips those that would conflict with another.
     SettleEach(Vec<(Box<str>, JobId, JobAction)>),
     /// Sends a signal to a job.
     Signal(Box<str>, Box<NewSignal>),
-    /// Lists a page of a job's steps, from this number.
-    Steps(Box<str>, JobId, u32),
+    /// Lists a page of a job's steps, from the number `from`.
+    Steps { queue: Box<str>, job: JobId, from: u32 },
     /// Stores steps of active jobs.
     StoreSteps(Box<str>, Vec<NewStep>),
-    /// Subscribes to an event, or with `false` unsubscribes.
-    Subscribe(Box<str>, Box<str>, bool),
+    /// Subscribes a queue to an event, or unsubscribes it.
+    Subscribe { queue: Box<str>, event: Box<str>, is_subscribed: bool },
     /// Waits until due work is done.
     Supervise(Supervise),
     /// Changes queued jobs.
     Update(Box<str>, Box<UpdateJobs>),
     /// Changes a queue's defaults. Existing jobs keep their settings.
     UpdateQueue(Box<str>, Box<JobQueueChange>),
-    /// Waits for up to 20 s until a job has finished or does not exist.
-    Wait(Box<str>, JobId, Span),
-    /// Ends a job's sleeps and times out its waits, or only those with this name.
-    Wake(Box<str>, JobId, Option<Box<str>>),
+    /// Waits for up to `wait`, at most 20 s, until a job has finished or does not exist.
+    Wait { queue: Box<str>, job: JobId, wait: Span },
+    /// Ends a job's sleeps and times out its waits, or only those named `step`.
+    Wake { queue: Box<str>, job: JobId, step: Option<Box<str>> },
 }
 
 /// A job command that an application committed from SQL. Jobs that are refused are stored as cancelled.
@@ -538,7 +539,8 @@ pub struct Find {
 
 impl Default for Find {
     fn default() -> Self {
-        let (states, limit) = (JobState::ALL.to_vec(), crate::job::limits::JOBS_MAX);
+        let states = JobState::ALL.to_vec();
+        let limit = crate::job::limits::JOBS_MAX;
         Self { selection: Selection::All, states, after: None, limit }
     }
 }

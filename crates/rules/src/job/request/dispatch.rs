@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
 use crate::job::fetch::rate::holds::HoldScope;
@@ -22,6 +22,43 @@ use crate::state::Core;
 /// How long a call waits for the background work that would complete its result.
 const BACKGROUND_WAIT: Duration = Duration::from_secs(2);
 
+impl Transaction<'_> {
+    /// Runs a command that needs only a transaction.
+    fn dispatch(&mut self, command: &JobCommand) -> RuleResult<JobOutcome> {
+        match command {
+            C::AddToBatch(batch, add) => self.add_to_batch(*batch, add),
+            C::BlockedKeys { queue, after, limit } => self.blocked_keys(queue, after.as_deref(), *limit),
+            C::Call(queue, new) => self.call(queue, new),
+            C::Children(queue, query) => self.list_children(queue, query),
+            C::Commit(steps) => self.run_steps(steps),
+            C::CreateBatch(new, add) => self.create_batch(new, add),
+            C::Find(queue, find) => self.find(queue, find),
+            C::FirstFlows(ranges) => self.first_flows(ranges),
+            C::Flow(jobs) => self.send_flow(jobs),
+            C::GetBatch(batch) => self.show_batch(*batch),
+            C::GetFlow(flow) => self.flow_members(*flow),
+            C::Linger { queue, job, linger } => self.linger(queue, *job, *linger),
+            C::ListBatches { after, limit } => self.list_batches(*after, *limit),
+            C::Publish { event, job, id_seed } => self.publish(event, job, *id_seed),
+            C::Purge(queue, find) => self.purge(queue, find),
+            C::Redrive(queue, redrive) => self.redrive(queue, redrive),
+            C::Related { queue, job, relation, page } => self.related(queue, *job, *relation, page.as_ref()),
+            C::Report(queue, report) => self.report(queue, report),
+            C::Samples { queue, from, to, limit } => self.samples(queue, *from, *to, *limit),
+            C::Send(queue, jobs) => self.send(queue, jobs),
+            C::SendAfter { queue, jobs, after } => self.send_after(queue, jobs, *after),
+            C::Settle(queue, settle) => self.settle(queue, settle),
+            C::SettleEach(jobs) => self.settle_each(jobs),
+            C::Signal(queue, new) => self.signal(queue, new),
+            C::Steps { queue, job, from } => self.list_steps(queue, *job, *from),
+            C::StoreSteps(queue, steps) => self.store_steps(queue, steps),
+            C::Update(queue, update) => self.update(queue, update),
+            C::Wake { queue, job, step } => self.wake(queue, *job, step.as_deref()),
+            _ => unreachable!("every other command has its rule in `Core::dispatch_job`"),
+        }
+    }
+}
+
 impl Core {
     /// Returns `None` for a command that waits.
     pub(crate) fn dispatch_job(
@@ -29,67 +66,49 @@ impl Core {
         id: WaiterId,
         command: &JobCommand,
         stamp: &Stamp,
-    ) -> Step<Option<JobOutcome>> {
+    ) -> RuleResult<Option<JobOutcome>> {
         self.check_costs(command)?;
-        let mut transact = |rule: &dyn Fn(&mut Transaction<'_>) -> _| self.transact(stamp, rule);
         let outcome = match command {
-            C::AddToBatch(batch, add) => transact(&|txn| txn.add_to_batch(*batch, add)),
             C::AwaitBacklogs(queues) => self.await_backlogs(id, queues, stamp),
             C::AwaitCancellation(batch) => self.await_cancellation(id, *batch, stamp),
-            C::BlockedKeys(name, from, max) => transact(&|txn| txn.blocked_keys(name, from.as_deref(), *max)),
-            C::Call(queue, new) => transact(&|txn| txn.call(queue, new)),
             C::CancelBatch(batch) => self.cancel_batch(*batch, stamp),
-            C::Children(queue, query) => transact(&|txn| txn.list_children(queue, query)),
-            C::CloseBreaker(name, group) => self.close_breaker(name, group.as_deref(), stamp),
-            C::Commit(steps) => transact(&|txn| txn.run_steps(steps)),
-            C::CreateBatch(new, add) => transact(&|txn| txn.create_batch(new, add)),
-            C::CreateQueue(name, policy, change) => self.create_job_queue(name, *policy, change, stamp),
+            C::CloseBreaker { queue, group } => self.close_breaker(queue, group.as_deref(), stamp),
+            C::CreateQueue { queue, policy, settings } => {
+                self.create_job_queue(queue, *policy, settings, stamp)
+            }
             C::Declare(declare) => self.declare_queues(declare, stamp),
             C::DeleteLimit(name) => self.delete_limit(name),
-            C::DeleteSchedule(queue, key) => self.delete_schedule(queue, key, stamp),
+            C::DeleteSchedule { queue, key } => self.delete_schedule(queue, key, stamp),
             C::Fetch(queue, fetch) => return self.begin_fetch(id, queue, fetch, stamp).map(|()| None),
-            C::Find(queue, find) => transact(&|txn| txn.find(queue, find)),
-            C::FirstFlows(ranges) => transact(&|txn| txn.first_flows(ranges)),
-            C::Flow(jobs) => transact(&|txn| txn.send_flow(jobs)),
-            C::Follow(jobs, wait) => return self.follow_jobs(id, jobs, *wait, stamp),
-            C::GetBatch(batch) => transact(&|txn| txn.show_batch(*batch)),
-            C::GetFlow(flow) => transact(&|txn| txn.flow_members(*flow)),
+            C::Follow { jobs, wait } => return self.follow_jobs(id, jobs, *wait, stamp),
             C::GetLimit(name) => self.get_limit(name, stamp),
             C::GetQueue(name) => self.get_job_queue(name, stamp),
-            C::GroupWaits(name, groups) => self.group_waits(name, groups, stamp),
-            C::Hold(name, until) => self.hold_job_queue(name, HoldScope::Queue, *until, stamp),
-            C::HoldGroup(name, group, end) => self.hold_job_queue(name, HoldScope::Group(group), *end, stamp),
-            C::HoldLimit(name, group, until) => self.hold_limit(name, group.as_deref(), *until, stamp),
-            C::HoldLimitOf(name, until) => self.hold_job_queue(name, HoldScope::Limit, *until, stamp),
-            C::Linger(queue, job, span) => transact(&|txn| txn.linger(queue, *job, *span)),
-            C::ListBatches(after, limit) => transact(&|txn| txn.list_batches(*after, *limit)),
-            C::ListGroups(name, after, limit) => self.list_groups(id, name, after.as_deref(), *limit, stamp),
+            C::GroupWaits { queue, groups } => self.group_waits(queue, groups, stamp),
+            C::Hold { queue, until } => self.hold_job_queue(queue, HoldScope::Queue, *until, stamp),
+            C::HoldGroup { queue, group, until } => {
+                self.hold_job_queue(queue, HoldScope::Group(group), *until, stamp)
+            }
+            C::HoldLimit { limit, group, until } => self.hold_limit(limit, group.as_deref(), *until, stamp),
+            C::HoldLimitOf { queue, until } => self.hold_job_queue(queue, HoldScope::Limit, *until, stamp),
+            C::ListGroups { queue, after, limit } => {
+                self.list_groups(id, queue, after.as_deref(), *limit, stamp)
+            }
             C::ListLimits => self.list_limits(stamp),
-            C::ListQueues(after, limit) => self.list_job_queues(after.as_deref(), *limit, stamp),
-            C::ListSchedules(of, from, max) => Ok(self.list_schedules(of.as_deref(), from.as_deref(), *max)),
-            C::PauseSchedule(queue, key, paused) => self.pause_schedule(queue, key, *paused, stamp),
-            C::Publish(event, job, seed) => transact(&|txn| txn.publish(event, job, *seed)),
-            C::Purge(queue, find) => transact(&|txn| txn.purge(queue, find)),
+            C::ListQueues { after, limit } => self.list_job_queues(after.as_deref(), *limit, stamp),
+            C::ListSchedules { queue, after, limit } => {
+                Ok(self.list_schedules(queue.as_deref(), after.as_deref(), *limit))
+            }
+            C::PauseSchedule { queue, key, is_paused } => self.pause_schedule(queue, key, *is_paused, stamp),
             C::PutLimit(name, settings) => self.put_limit(name, *settings, stamp),
             C::PutSchedule(queue, spec) => self.put_schedule(queue, spec, stamp),
-            C::Redrive(queue, redrive) => transact(&|txn| txn.redrive(queue, redrive)),
-            C::Related(name, id, side, at) => transact(&|txn| txn.related(name, *id, *side, at.as_ref())),
-            C::Report(queue, report) => transact(&|txn| txn.report(queue, report)),
-            C::Samples(name, from, to, limit) => transact(&|txn| txn.samples(name, *from, *to, *limit)),
             C::Search(search) => self.search(id, search, stamp),
-            C::Send(queue, jobs) => transact(&|txn| txn.send(queue, jobs)),
-            C::SendAfter(queue, jobs, after) => transact(&|txn| txn.send_after(queue, jobs, *after)),
-            C::Settle(queue, settle) => transact(&|txn| txn.settle(queue, settle)),
-            C::SettleEach(jobs) => transact(&|txn| txn.settle_each(jobs)),
-            C::Signal(queue, new) => transact(&|txn| txn.signal(queue, new)),
-            C::Steps(name, job, at) => transact(&|txn| txn.list_steps(name, *job, *at)),
-            C::StoreSteps(queue, steps) => transact(&|txn| txn.store_steps(queue, steps)),
-            C::Subscribe(queue, event, wanted) => self.subscribe_queue(queue, event, *wanted, stamp),
+            C::Subscribe { queue, event, is_subscribed } => {
+                self.subscribe_queue(queue, event, *is_subscribed, stamp)
+            }
             C::Supervise(supervise) => self.supervise(id, supervise, stamp),
-            C::Update(queue, update) => transact(&|txn| txn.update(queue, update)),
             C::UpdateQueue(name, change) => self.update_job_queue(name, change, stamp),
-            C::Wait(queue, job, wait) => return self.wait_for_job(id, queue, *job, *wait, stamp),
-            C::Wake(name, id, step) => transact(&|txn| txn.wake(name, *id, step.as_deref())),
+            C::Wait { queue, job, wait } => return self.wait_for_job(id, queue, *job, *wait, stamp),
+            _ => self.transact(stamp, |transaction| transaction.dispatch(command)),
         };
         outcome.map(Some)
     }
@@ -99,8 +118,8 @@ impl Core {
     pub(crate) fn transact<T>(
         &mut self,
         stamp: &Stamp,
-        work: impl FnOnce(&mut Transaction<'_>) -> Step<T>,
-    ) -> Step<T> {
+        work: impl FnOnce(&mut Transaction<'_>) -> RuleResult<T>,
+    ) -> RuleResult<T> {
         self.maintain(stamp, |transaction| {
             let value = work(transaction)?;
             if transaction.core.space_exhausted && transaction.writes.add_data() {
@@ -114,8 +133,8 @@ impl Core {
     pub(in crate::job) fn maintain<T>(
         &mut self,
         stamp: &Stamp,
-        work: impl FnOnce(&mut Transaction<'_>) -> Step<T>,
-    ) -> Step<T> {
+        work: impl FnOnce(&mut Transaction<'_>) -> RuleResult<T>,
+    ) -> RuleResult<T> {
         let mut transaction = Transaction::new(self, stamp);
         let result = work(&mut transaction).and_then(|value| {
             transaction.write_batches()?;
@@ -141,7 +160,7 @@ impl Core {
     pub(in crate::job) fn rehearse<T>(
         &self,
         stamp: &Stamp,
-        work: impl FnOnce(&mut Transaction<'_>) -> Step<T>,
+        work: impl FnOnce(&mut Transaction<'_>) -> RuleResult<T>,
     ) -> Result<T, Stop> {
         let mut transaction = Transaction::new(self, stamp);
         let result = work(&mut transaction);
@@ -149,7 +168,7 @@ impl Core {
     }
 
     /// Makes a call run again after the next background work, unless it has waited long enough or that work cannot run.
-    pub(in crate::job) fn wait_for_background(&self, call: WaiterId, stamp: &Stamp) -> Step<()> {
+    pub(in crate::job) fn wait_for_background(&self, call: WaiterId, stamp: &Stamp) -> RuleResult<()> {
         let is_recent =
             self.tasks.calls.get(&call).is_some_and(|(_, at)| stamp.now.since(*at) < BACKGROUND_WAIT);
         if is_recent && !self.space_exhausted { Err(Stop::Watch) } else { Ok(()) }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use millpond_recurrence::Recurrence;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::QueueNumber;
 use crate::job::limits::{
     NAME_BYTES_MAX, SCHEDULE_DATA_BYTES_MAX, SCHEDULE_LATE_MAX, SCHEDULES_MAX, SPAN_MAX,
@@ -38,13 +38,21 @@ impl NewSchedule {
 }
 
 impl Core {
-    pub(crate) fn put_schedule(&mut self, name: &str, spec: &NewSchedule, stamp: &Stamp) -> Step<JobOutcome> {
+    pub(crate) fn put_schedule(
+        &mut self,
+        name: &str,
+        spec: &NewSchedule,
+        stamp: &Stamp,
+    ) -> RuleResult<JobOutcome> {
         if self.space_exhausted {
             return Err(Rejection::StorageFull.into());
         }
         self.check_schedule(name, spec)?;
-        let (recurrence, id, now) = (spec.recurrence()?, ScheduleRow::id_of(name, &spec.key), stamp.now);
-        let (queue, old) = (self.job_queue(name)?.queue, self.jobs.schedules.get(&id).cloned());
+        let recurrence = spec.recurrence()?;
+        let id = ScheduleRow::id_of(name, &spec.key);
+        let now = stamp.now;
+        let queue = self.job_queue(name)?.queue;
+        let old = self.jobs.schedules.get(&id).cloned();
         let old = old.as_deref();
         check_range("schedules", self.jobs.schedules.len() + usize::from(old.is_none()), 0, SCHEDULES_MAX)?;
         let mut row = ScheduleRow {
@@ -90,7 +98,7 @@ impl Core {
         key: &str,
         paused: bool,
         stamp: &Stamp,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         self.job_queue(name)?;
         let missing =
             || Rejection::out_of_range("key", format!("{key:?}"), format!("the key of a schedule of {name}"));
@@ -149,7 +157,7 @@ impl Core {
         check_annotations(&spec.annotations)
     }
 
-    pub(crate) fn delete_schedule(&mut self, name: &str, key: &str, stamp: &Stamp) -> Step<JobOutcome> {
+    pub(crate) fn delete_schedule(&mut self, name: &str, key: &str, stamp: &Stamp) -> RuleResult<JobOutcome> {
         self.job_queue(name)?;
         self.transact(stamp, |transaction| transaction.unschedule(name, key))?;
         Ok(JobOutcome::Done)
@@ -178,7 +186,7 @@ fn look_back_limit(now: Timestamp) -> Timestamp {
 
 impl Transaction<'_> {
     /// Deletes a schedule, if it exists.
-    pub(crate) fn unschedule(&mut self, name: &str, key: &str) -> Step<()> {
+    pub(crate) fn unschedule(&mut self, name: &str, key: &str) -> RuleResult<()> {
         let id = ScheduleRow::id_of(name, key);
         let Ok(queue) = self.core.job_queue(name) else { return Ok(()) };
         let Some(row) = self.core.jobs.schedules.get(&id) else { return Ok(()) };
@@ -191,7 +199,7 @@ impl Transaction<'_> {
     }
 
     /// Stores the last occurrence of a schedule that is being deleted.
-    fn remember_occurrence(&mut self, queue: QueueNumber, key: &str, at: Timestamp) -> Step<()> {
+    fn remember_occurrence(&mut self, queue: QueueNumber, key: &str, at: Timestamp) -> RuleResult<()> {
         let first = JobKey::new(queue, "unscheduled", "");
         let recent = JobKey::unscheduled_from(queue, look_back_limit(self.now));
         for (outdated, _) in self.scan(Included(&first), &recent, PRUNED_MAX)? {
@@ -202,7 +210,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the last occurrence of a deleted schedule, if a look-back can reach it.
-    fn recall_occurrence(&mut self, queue: QueueNumber, key: &str) -> Step<Option<Timestamp>> {
+    fn recall_occurrence(&mut self, queue: QueueNumber, key: &str) -> RuleResult<Option<Timestamp>> {
         let limit = look_back_limit(self.now);
         let found = self.each([limit, self.now], |transaction, at| {
             transaction.count(&JobKey::unscheduled(queue, at, key))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use millpond_recurrence::Recurrence;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::QueueNumber;
 use crate::job::limits::{MISSED_COUNTED_MAX, OCCURRENCES_KEPT, SCHEDULE_LATE_MAX, SCHEDULES_MAX};
 use crate::job::transaction::Transaction;
@@ -73,8 +73,10 @@ impl ScheduleRow {
     fn keep_ends(&mut self, current: &Self) {
         for ended in &current.recent {
             let OccurrenceOutcome::Sent(job, Some(_)) = ended.outcome else { continue };
-            if let Some(own) =
-                self.recent.iter_mut().find(|own| own.outcome == OccurrenceOutcome::Sent(job, None))
+            if let Some(own) = self
+                .recent
+                .iter_mut()
+                .find(|occurrence| occurrence.outcome == OccurrenceOutcome::Sent(job, None))
             {
                 own.outcome = ended.outcome;
             }
@@ -101,9 +103,10 @@ impl ScheduleRow {
 }
 
 impl Core {
-    pub(crate) fn fire_schedules(&mut self, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn fire_schedules(&mut self, stamp: &Stamp) -> RuleResult<()> {
         let ids = self.jobs.schedules_due.iter().take_while(|(at, _)| *at <= stamp.now).take(FIRED_PER_BATCH);
-        let (mut due, mut counted) = (Vec::new(), 0);
+        let mut due = Vec::new();
+        let mut counted = 0;
         for row in ids.filter_map(|(_, id)| self.jobs.schedules.get(id)) {
             let own = row.due(stamp.now);
             counted += own.missed.map_or(0, |missed| missed.count);
@@ -119,7 +122,9 @@ impl Core {
                 row.keep_ends(current);
             }
             if self.jobs.skips.len() < SCHEDULES_MAX {
-                self.jobs.skips.extend(skipped.map(|own| (row.queue.clone(), row.spec.key.clone(), own)));
+                self.jobs
+                    .skips
+                    .extend(skipped.map(|occurrence| (row.queue.clone(), row.spec.key.clone(), occurrence)));
             }
             if planted!(ScheduleProgressLost) {
                 self.jobs.set_schedule(row.id(), Some(Arc::new(row)));
@@ -134,8 +139,7 @@ impl Core {
     pub(crate) fn note_scheduled_end(&mut self, queue: QueueNumber, job: &JobRow, state: Option<JobState>) {
         let id = ScheduleRow::id_of(&self.name_of(queue), job.schedule.as_deref().unwrap_or_default());
         let Some(mut row) = self.jobs.schedules.get(&id).cloned() else { return };
-        let is_it =
-            |own: &&mut Occurrence| matches!(own.outcome, OccurrenceOutcome::Sent(sent, _) if sent == job.id);
+        let is_it = |occurrence: &&mut Occurrence| matches!(occurrence.outcome, OccurrenceOutcome::Sent(sent, _) if sent == job.id);
         if let Some(occurrence) = Arc::make_mut(&mut row).recent.iter_mut().find(is_it) {
             occurrence.outcome = OccurrenceOutcome::Sent(job.id, state);
             self.write_schedule(id, Some(row));
@@ -150,7 +154,7 @@ impl Core {
 
 impl Transaction<'_> {
     /// Sends the job of the latest occurrence. Returns the advanced schedule and the occurrences that it skipped.
-    fn fire(&mut self, Due { mut row, latest, missed }: Due) -> Step<(ScheduleRow, Option<Skipped>)> {
+    fn fire(&mut self, Due { mut row, latest, missed }: Due) -> RuleResult<(ScheduleRow, Option<Skipped>)> {
         let (Some(latest), Ok(queue)) = (latest, self.core.job_queue(&row.queue)) else {
             return Ok((row, None));
         };

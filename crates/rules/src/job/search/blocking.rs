@@ -5,7 +5,7 @@ use std::ops::Bound::Included;
 use std::sync::Arc;
 
 use super::Searching;
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::change::RowKey;
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
@@ -28,7 +28,7 @@ impl Core {
         call: WaiterId,
         searching: &mut Searching,
         stamp: &Stamp,
-    ) -> Step<BTreeMap<QueueNumber, JobId>> {
+    ) -> RuleResult<BTreeMap<QueueNumber, JobId>> {
         if !searching.is_planned {
             let queues = self.rehearse(stamp, |transaction| transaction.failing_queues_with_flows())?;
             searching.is_planned = true;
@@ -61,7 +61,7 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    fn failing_queues_with_flows(&mut self) -> Step<Arc<[QueueNumber]>> {
+    fn failing_queues_with_flows(&mut self) -> RuleResult<Arc<[QueueNumber]>> {
         let core = self.core;
         let has_failed = |number: &&_| core.queues.get(*number).is_some_and(|queue| queue.counters.dead > 0);
         let found =

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::Search;
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::Sequence;
 use crate::job::transaction::Transaction;
 use crate::job::{JobBatchRow, JobOrder};
@@ -56,11 +56,11 @@ impl JobBatchRow {
 
 impl Transaction<'_> {
     /// Returns the positions that a search has yet to examine, among the jobs that entered before `end`.
-    pub(super) fn range_of(&mut self, search: &Search, end: Sequence) -> Step<Range<DueKey>> {
+    pub(super) fn range_of(&mut self, search: &Search, end: Sequence) -> RuleResult<Range<DueKey>> {
         let at = |due_at| DueKey { due_at, ..DueKey::default() };
         let entered = |order| DueKey { sequence: Sequence(order), ..DueKey::default() };
         let [created, finished] = [&search.created, &search.finished]
-            .map(|own| own.clone().unwrap_or(Timestamp::ZERO..Timestamp::NEVER));
+            .map(|range| range.clone().unwrap_or(Timestamp::ZERO..Timestamp::NEVER));
         // A job finishes after it is created.
         let latest = created.end.min(finished.end);
         let range = match (search.order, search.after) {
@@ -77,7 +77,7 @@ impl Transaction<'_> {
     }
 
     /// Returns a range of sequences before which jobs are older than `at`, and after which they are not.
-    fn bracket(&mut self, at: Timestamp, end: Sequence) -> Step<Range<u64>> {
+    fn bracket(&mut self, at: Timestamp, end: Sequence) -> RuleResult<Range<u64>> {
         let mut range = 1..end.0.max(1);
         for _ in 0..ROUNDS_MAX {
             let Range { start, end } = range;

@@ -3,7 +3,7 @@
 use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::limits::{JOBS_MAX, KEY_BYTES_MAX, PAGE_BYTES};
 use crate::job::request::check::{check_count, check_text};
@@ -31,7 +31,7 @@ impl Job {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn view(&mut self, mut job: Job, outputs: bool) -> Step<JobView> {
+    pub(crate) fn view(&mut self, mut job: Job, outputs: bool) -> RuleResult<JobView> {
         let output = if outputs && job.row.output_bytes > 0 { self.output_of(&mut job) } else { Ok(None) };
         let has_source_output = outputs || job.is_handling_failure();
         let source_output = if has_source_output { self.source_output_of(&mut job) } else { Ok(None) };
@@ -56,12 +56,12 @@ impl Transaction<'_> {
         })
     }
 
-    pub(crate) fn find(&mut self, name: &str, find: &Find) -> Step<JobOutcome> {
+    pub(crate) fn find(&mut self, name: &str, find: &Find) -> RuleResult<JobOutcome> {
         let (jobs, next) = self.page(name, find, PAGE_BYTES)?;
         Ok(JobOutcome::Found(self.each(jobs, |transaction, job| transaction.view(job, true))?, next))
     }
 
-    pub(crate) fn purge(&mut self, name: &str, find: &Find) -> Step<JobOutcome> {
+    pub(crate) fn purge(&mut self, name: &str, find: &Find) -> RuleResult<JobOutcome> {
         let (jobs, next) = self.page(name, find, u64::MAX)?;
         let deleted = self.each_that_fits(&jobs, Self::purge_one)?;
         let (done, rest) = jobs.split_at(deleted.len());
@@ -75,7 +75,7 @@ impl Transaction<'_> {
 
     /// Deletes the jobs of a queue that were in one of `states` until this purge cancelled them by deleting a parent. A
     /// later page would no longer find them.
-    fn purge_cancelled_children(&mut self, name: &str, states: &[JobState]) -> Step<Vec<JobId>> {
+    fn purge_cancelled_children(&mut self, name: &str, states: &[JobState]) -> RuleResult<Vec<JobId>> {
         let queue = self.core.job_queue(name)?;
         let written = self.writes.deliveries.values().flatten();
         let children: Vec<_> = written
@@ -86,14 +86,14 @@ impl Transaction<'_> {
         Ok(self.each(&children, Self::purge_one)?.into_iter().flatten().collect())
     }
 
-    fn purge_one(&mut self, job: &Job) -> Step<Option<JobId>> {
+    fn purge_one(&mut self, job: &Job) -> RuleResult<Option<JobId>> {
         // Deleting a parent may have changed it since it was read.
         let Some(job) = self.load(&job.queue, job.reference())? else { return Ok(None) };
         Ok(self.transition(&job, JobAction::Delete, None)?.then_some(job.row.id))
     }
 
     /// Returns the matching jobs of one page, and the cursor of the next.
-    fn page(&mut self, name: &str, find: &Find, most_bytes: u64) -> Step<(Vec<Job>, Option<Sequence>)> {
+    fn page(&mut self, name: &str, find: &Find, most_bytes: u64) -> RuleResult<(Vec<Job>, Option<Sequence>)> {
         let queue = self.core.job_queue(name)?;
         check_count("page_size", find.limit)?;
         // Orders come from an index of the wanted states, so few of those jobs are filtered out.
@@ -104,7 +104,8 @@ impl Transaction<'_> {
         let mut next = selected.get(examined - 1).map(|job| job.order).filter(|_| selected.len() > examined);
         selected.truncate(examined);
         let loaded = self.each(selected, |transaction, job| transaction.load(queue, job))?;
-        let (mut jobs, mut bytes) = (Vec::<Job>::new(), 0);
+        let mut jobs = Vec::<Job>::new();
+        let mut bytes = 0;
         for job in loaded
             .into_iter()
             .flatten()
@@ -121,7 +122,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the selected jobs after the cursor, in creation order: all of them, or at least `limit`.
-    fn select(&mut self, queue: &Arc<JobQueueRow>, find: &Find, limit: usize) -> Step<Vec<JobRef>> {
+    fn select(&mut self, queue: &Arc<JobQueueRow>, find: &Find, limit: usize) -> RuleResult<Vec<JobRef>> {
         let number = queue.queue;
         let mut jobs: Vec<JobRef> = match &find.selection {
             Selection::All => {
@@ -165,7 +166,12 @@ impl Transaction<'_> {
         Ok(jobs)
     }
 
-    pub(crate) fn blocked_keys(&mut self, name: &str, after: Option<&str>, limit: usize) -> Step<JobOutcome> {
+    pub(crate) fn blocked_keys(
+        &mut self,
+        name: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> RuleResult<JobOutcome> {
         let queue = self.core.job_queue(name)?;
         if queue.policy != Policy::KeyStrictFifo {
             return Err(Rejection::Unsuited { name: name.into(), wanted: "a key_strict_fifo queue" }.into());
@@ -182,7 +188,7 @@ impl Transaction<'_> {
         class: &str,
         after: Option<&str>,
         limit: usize,
-    ) -> Step<Vec<(Box<str>, JobRef)>> {
+    ) -> RuleResult<Vec<(Box<str>, JobRef)>> {
         let prefix = JobKey::unique(queue, class, "");
         let after = after.map(|key| JobKey::unique(queue, class, key));
         let found = self.scan(after.as_ref().map_or(Included(&prefix), Excluded), &prefix.end(), limit)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::Search;
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::transaction::Transaction;
@@ -40,7 +40,8 @@ impl Core {
         let is_listing = queues.len() == 1 && search.order == JobOrder::Oldest;
         let is_dense = |wanted: u64, all: u64| wanted >= if is_listing { all / 2 } else { all };
         counted.sort_by_key(|(wanted, _)| *wanted);
-        let (mut sources, mut sorted) = (BTreeMap::<_, Vec<_>>::new(), 0);
+        let mut sources = BTreeMap::<_, Vec<_>>::new();
+        let mut sorted = 0;
         for (wanted, queue) in counted {
             let mut read = |source| sources.entry(source).or_default().push(queue.number());
             if !search.ids.is_empty() {
@@ -64,7 +65,8 @@ impl Core {
             queues.sort_unstable();
             queues.dedup();
             // One more shows that the page is not the last.
-            let (order, limit) = (search.order, search.examined_max + 1);
+            let order = search.order;
+            let limit = search.examined_max + 1;
             JobScan { call, source, queues: queues.into(), order, from: range.start, until: range.end, limit }
         };
         sources.into_iter().map(scan).collect()
@@ -78,7 +80,7 @@ impl Transaction<'_> {
         search: &Search,
         queues: &[QueueNumber],
         first: Sequence,
-    ) -> Step<Option<Vec<DeliveryRow>>> {
+    ) -> RuleResult<Option<Vec<DeliveryRow>>> {
         let found: Vec<_> = match (queues, search.ids.is_empty(), search.flow, &search.key) {
             ([queue], false, ..) => self
                 .each(&search.ids, |transaction, id| transaction.find_id(*queue, *id))?
@@ -106,7 +108,7 @@ impl Transaction<'_> {
         key: &str,
         queues: &[QueueNumber],
         first: Sequence,
-    ) -> Step<Option<Vec<JobRef>>> {
+    ) -> RuleResult<Option<Vec<JobRef>>> {
         let mut prefixes = Vec::new();
         for queue in queues.iter().filter_map(|number| self.core.queues.get(number)) {
             for (kind, states) in [("queued", &STATES[..2]), ("started", &STATES[2..])] {
@@ -117,7 +119,8 @@ impl Transaction<'_> {
         }
         // Entries can be read only forwards, so any other order needs them all.
         if search.order == JobOrder::Oldest && queues.len() == 1 {
-            let (after, limit) = (first.0.checked_sub(1).map(Sequence), search.examined_max + 1);
+            let after = first.0.checked_sub(1).map(Sequence);
+            let limit = search.examined_max + 1;
             return Ok(Some(
                 self.each(&prefixes, |transaction, prefix| transaction.refs(prefix, after, limit))?.concat(),
             ));

@@ -36,7 +36,8 @@ impl JobOrder {
     /// Returns a key that ascends in this order.
     #[must_use]
     pub fn rank(self, position: DueKey) -> (i64, u64) {
-        let (time, sequence) = (position.due_at.as_millis(), position.sequence.0);
+        let time = position.due_at.as_millis();
+        let sequence = position.sequence.0;
         if self == Self::Oldest { (time, sequence) } else { (!time, !sequence) }
     }
 

@@ -7,7 +7,7 @@ mod order;
 use std::ops::Bound::Included;
 use std::sync::Arc;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::{LeaseGeneration, Sequence};
 use crate::job::follow::forwards::Forward;
 use crate::job::limits::SPAN_MAX;
@@ -72,7 +72,7 @@ impl Transaction<'_> {
         &mut self,
         queue: &Arc<JobQueueRow>,
         new: &NewJob,
-    ) -> Step<Option<Refusal>> {
+    ) -> RuleResult<Option<Refusal>> {
         let (Some(delay), Some(key)) = (new.debounce_delay, &new.key) else { return Ok(None) };
         let queued = JobKey::named(queue.queue, "queued", key);
         let newest = self.last_ref(&queued);
@@ -109,8 +109,9 @@ impl Transaction<'_> {
 
     /// Returns the newest job with a prefix. Stores read only forwards, so this is a binary search with at most one probe for
     /// each bit of an order. The probes are round numbers, which the next send finds in the cache.
-    pub(in crate::job) fn last_ref(&mut self, prefix: &JobKey) -> Step<Option<JobRef>> {
-        let (Some(mut last), end) = (self.first_ref(prefix)?, prefix.end()) else { return Ok(None) };
+    pub(in crate::job) fn last_ref(&mut self, prefix: &JobKey) -> RuleResult<Option<JobRef>> {
+        let Some(mut last) = self.first_ref(prefix)? else { return Ok(None) };
+        let end = prefix.end();
         if self.refs(prefix, Some(last.order), 1)?.is_empty() {
             return Ok(Some(last));
         }

@@ -7,7 +7,7 @@ use std::ops::Bound::Included;
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::QueueNumber;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobKey, JobRef, JobState};
@@ -60,7 +60,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the job that holds the key which `job` is about to take.
-    pub(in crate::job) fn dedup_holder(&mut self, job: &Job) -> Step<Option<JobRef>> {
+    pub(in crate::job) fn dedup_holder(&mut self, job: &Job) -> RuleResult<Option<JobRef>> {
         let Some((prefix, _)) = job.dedup_claim().filter(|(_, until)| *until > self.now) else {
             return Ok(None);
         };

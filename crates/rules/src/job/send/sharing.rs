@@ -5,7 +5,7 @@
 
 use sha2::{Digest, Sha256};
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobKey, JobState, Policy, Refusal, RefusalReason};
 use crate::planted;
@@ -47,7 +47,7 @@ impl Job {
 
 impl Transaction<'_> {
     /// Notes that the job which refuses this one does its work. A refused child joins that job's wait list instead.
-    pub(in crate::job) fn share_with_sender(&mut self, refused: &Job, refusal: Refusal) -> Step<()> {
+    pub(in crate::job) fn share_with_sender(&mut self, refused: &Job, refusal: Refusal) -> RuleResult<()> {
         if refused.is_only_called() || refusal.reason == RefusalReason::Debounced {
             return Ok(());
         }
@@ -62,7 +62,11 @@ impl Transaction<'_> {
     }
 
     /// Refuses a job that would take the empty key ahead of a child that waits for it, which frequent sends could do forever.
-    pub(in crate::job) fn earlier_waiter(&mut self, old: Option<&Job>, new: &Job) -> Step<Option<Refusal>> {
+    pub(in crate::job) fn earlier_waiter(
+        &mut self,
+        old: Option<&Job>,
+        new: &Job,
+    ) -> RuleResult<Option<Refusal>> {
         let needs_key = new.is_exclusive()
             && new.row.key.is_none()
             && new.state() <= JobState::Active
@@ -76,7 +80,7 @@ impl Transaction<'_> {
     }
 
     /// Returns whether a job that a call awaits must wait for the job that refuses it, and then run itself.
-    pub(in crate::job) fn needs_own_run(&mut self, job: &Job, refusal: Refusal) -> Step<bool> {
+    pub(in crate::job) fn needs_own_run(&mut self, job: &Job, refusal: Refusal) -> RuleResult<bool> {
         if refusal.reason != RefusalReason::Policy || job.row.key.is_some() || !job.is_awaited() {
             return Ok(false);
         }

@@ -1,6 +1,6 @@
 //! Throttles: one job per key in each window. Without a key, each task of a standard queue has its own windows.
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobKey, JobState, Policy, Refusal, RefusalReason, Span};
 use crate::time::Timestamp;
@@ -10,7 +10,7 @@ impl Job {
     pub(super) fn throttle(&mut self, length: Option<Span>, now: Timestamp) {
         let Some(length) = length else { return };
         // In any other queue, `task` is only a field of the payload.
-        let has_tasks = self.queue.declaration.as_ref().is_some_and(|own| !own.tasks.is_empty());
+        let has_tasks = self.queue.declaration.as_ref().is_some_and(|declared| !declared.tasks.is_empty());
         let is_by_task = has_tasks && self.queue.policy == Policy::Standard && self.row.key.is_none();
         let row = self.edit();
         row.throttled_at = Some(now.floor(length.duration()));
@@ -32,7 +32,7 @@ impl Job {
 
 impl Transaction<'_> {
     /// Refuses a job if another of its task holds the queue's window, as one that was sent before the task had its own does.
-    pub(super) fn throttled_without_task(&mut self, job: &Job) -> Step<Option<Refusal>> {
+    pub(super) fn throttled_without_task(&mut self, job: &Job) -> RuleResult<Option<Refusal>> {
         let Some(window) = job.throttle_window().filter(|_| job.row.throttled_task.is_some()) else {
             return Ok(None);
         };

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::limits::{DATA_BYTES_MAX, KEY_BYTES_MAX, UPDATED_MAX};
 use crate::job::request::check::{check_bytes, check_copies, check_group, check_start, check_text};
 use crate::job::transaction::{Job, Transaction};
@@ -13,7 +13,7 @@ use crate::job::{JobKey, JobOutcome, JobQueueRow, Matching, NewJob, UpdateJobs};
 use crate::outcome::Rejection;
 
 impl Transaction<'_> {
-    pub(crate) fn update(&mut self, name: &str, update: &UpdateJobs) -> Step<JobOutcome> {
+    pub(crate) fn update(&mut self, name: &str, update: &UpdateJobs) -> RuleResult<JobOutcome> {
         let queue = self.core.job_queue(name)?;
         check_text("singleton_key", update.key.as_deref(), KEY_BYTES_MAX)?;
         check_bytes("data", update.data.as_ref().and_then(Option::as_deref), DATA_BYTES_MAX)?;
@@ -56,7 +56,7 @@ impl Transaction<'_> {
         Ok(JobOutcome::Affected(ids, None))
     }
 
-    fn matching(&mut self, queue: &Arc<JobQueueRow>, update: &UpdateJobs) -> Step<Vec<Job>> {
+    fn matching(&mut self, queue: &Arc<JobQueueRow>, update: &UpdateJobs) -> RuleResult<Vec<Job>> {
         let key = match (update.id, &update.key) {
             (Some(id), _) => {
                 return Ok(self
@@ -85,7 +85,7 @@ impl Transaction<'_> {
         Ok(jobs.into_iter().flatten().filter(|job| !self.has_expired(job) && !is_under_way(job)).collect())
     }
 
-    pub(in crate::job) fn update_one(&mut self, job: &Job, update: &UpdateJobs) -> Step<()> {
+    pub(in crate::job) fn update_one(&mut self, job: &Job, update: &UpdateJobs) -> RuleResult<()> {
         let mut next = job.clone();
         next.reconfigure(update);
         let row = next.edit();

@@ -4,7 +4,7 @@
 //! last job in line stores that time, because any number can be waiting, and passes it on when it leaves. Other queues keep
 //! pg-boss's rule, which has no exception.
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Tally, Transaction};
 use crate::job::{JobId, JobKey, JobState};
 use crate::state::Core;
@@ -56,7 +56,7 @@ impl Transaction<'_> {
     }
 
     /// Stores the time in the last job of each unblocked key. It runs last, because another rule may have loaded that job.
-    pub(in crate::job) fn write_unblocked_keys(&mut self) -> Step<()> {
+    pub(in crate::job) fn write_unblocked_keys(&mut self) -> RuleResult<()> {
         let keys = std::mem::take(&mut self.writes.unblocked);
         let write = |transaction: &mut Self, ((queue, key), at): ((_, Box<str>), _)| {
             let Some(last) = transaction.last_ref(&JobKey::named(queue, "queued", &key))? else {
@@ -79,7 +79,7 @@ impl Transaction<'_> {
     }
 
     /// Extends a retention that has ended, to count from when the job's key was last blocked. Returns whether that keeps the job.
-    pub(in crate::job) fn keep_for_key(&mut self, job: &Job) -> Step<bool> {
+    pub(in crate::job) fn keep_for_key(&mut self, job: &Job) -> RuleResult<bool> {
         if !job.outlasts_blocked_key() {
             return Ok(false);
         }

@@ -6,7 +6,7 @@
 use std::ops::Bound::Included;
 use std::sync::Arc;
 
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::id::{QueueNumber, Sequence};
 use crate::job::settle::end::End;
 use crate::job::transaction::{Job, Transaction};
@@ -22,9 +22,10 @@ impl Core {
         if before.is_some() { self.tasks.add(Task::Cancel(queue)) } else { self.recheck_fetches(queue) }
     }
 
-    pub(crate) fn cancel_queued_jobs(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn cancel_queued_jobs(&mut self, number: QueueNumber, stamp: &Stamp) -> RuleResult<()> {
         let Some(queue) = self.jobs.queues.get(&number).cloned() else { return Ok(()) };
-        let (Some(before), most) = (queue.cancel_before, self.step_jobs()) else { return Ok(()) };
+        let Some(before) = queue.cancel_before else { return Ok(()) };
+        let most = self.step_jobs();
         // Detached jobs are not in the ready index.
         if queue.is_converting() {
             return Err(Stop::Watch);
@@ -44,7 +45,7 @@ impl Core {
 
 impl Transaction<'_> {
     /// Stores the request. Returns the number of jobs that were queued when this transaction began.
-    pub(in crate::job) fn cancel_all(&mut self, name: &str) -> Step<u64> {
+    pub(in crate::job) fn cancel_all(&mut self, name: &str) -> RuleResult<u64> {
         let queue = self.core.job_queue(name)?;
         // Other policies hold queued jobs outside the indexes that are read here.
         if queue.policy != Policy::Standard {
@@ -71,7 +72,7 @@ impl Transaction<'_> {
         &mut self,
         queue: &Arc<JobQueueRow>,
         conflict: Refusal,
-    ) -> Step<bool> {
+    ) -> RuleResult<bool> {
         let is_for_key = matches!(conflict.reason, RefusalReason::DuplicateKey | RefusalReason::Throttled);
         if !is_for_key || self.cancel_before(queue).is_none() || planted!(CancelAllKeepsKey) {
             return Ok(false);
@@ -84,7 +85,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the number cancelled. Each cancellation can bring a lane's next job into the ready index.
-    fn cancel_page(&mut self, queue: &Arc<JobQueueRow>, before: Sequence, most: usize) -> Step<usize> {
+    fn cancel_page(&mut self, queue: &Arc<JobQueueRow>, before: Sequence, most: usize) -> RuleResult<usize> {
         let mut cancelled = 0;
         for index in [JobIndex::Ready, JobIndex::Deferred] {
             while cancelled == 0 || !self.is_full() {
@@ -110,10 +111,11 @@ impl Transaction<'_> {
         index: JobIndex,
         before: Sequence,
         most: usize,
-    ) -> Step<Vec<JobRef>> {
+    ) -> RuleResult<Vec<JobRef>> {
         let mut from = IndexKey::start(queue.queue, index);
         let is_by_age = !queue.fair || index == JobIndex::Deferred;
-        let (end, mut found) = (from.end(), Vec::new());
+        let end = from.end();
+        let mut found = Vec::new();
         while found.len() < most
             && let Some((key, value)) = self.first(Included(&from), &end, most + 1)?
             && let Some(job) = value.job()

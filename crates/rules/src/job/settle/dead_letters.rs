@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::Included;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::QueueNumber;
 use crate::job::settle::end::End;
 use crate::job::transaction::{Job, MISSED, Transaction};
@@ -45,7 +45,7 @@ impl Job {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn origin(&mut self, copy: &Job) -> Step<Origin> {
+    pub(crate) fn origin(&mut self, copy: &Job) -> RuleResult<Origin> {
         let Some(source) = copy.dead_letter_source() else { return Ok(Origin::Absent) };
         if source.retried {
             return Ok(Origin::Retried);
@@ -60,7 +60,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the dead letter of a failed job, unless that has completed.
-    pub(in crate::job) fn dead_letter_of(&mut self, job: &Job) -> Step<Option<Job>> {
+    pub(in crate::job) fn dead_letter_of(&mut self, job: &Job) -> RuleResult<Option<Job>> {
         let copy = match (&job.row.successor, &job.row.settings.dead_letter) {
             _ if job.state() != JobState::Failed || job.row.redriven_as().is_some() => None,
             (Some(successor), _) => self.load_named(&successor.queue, successor.id)?,
@@ -72,7 +72,7 @@ impl Transaction<'_> {
 
     /// Deletes the dead letter of a job that is being retried. One that is not waiting is marked instead, because it
     /// can be queued again.
-    pub(in crate::job) fn withdraw_dead_letter(&mut self, job: &Job) -> Step<()> {
+    pub(in crate::job) fn withdraw_dead_letter(&mut self, job: &Job) -> RuleResult<()> {
         let Some(copy) = self.dead_letter_of(job)? else { return Ok(()) };
         if copy.state().is_queued() {
             return self.end(&copy, End::Deleted).map(drop);
@@ -84,13 +84,13 @@ impl Transaction<'_> {
         self.replace(&copy, &marked)
     }
 
-    pub(in crate::job) fn load_named(&mut self, queue: &str, id: JobId) -> Step<Option<Job>> {
+    pub(in crate::job) fn load_named(&mut self, queue: &str, id: JobId) -> RuleResult<Option<Job>> {
         self.core.job_queue(queue).map_or(Ok(None), |queue| self.load_stored(queue, id))
     }
 
     /// Finds the dead letter of a job that does not name it, as those stored by version 0.2 do not. Its ID begins with
     /// the time of the failure. Jobs that failed together share one search.
-    fn search_dead_letter(&mut self, job: &Job, name: &str) -> Step<Option<Job>> {
+    fn search_dead_letter(&mut self, job: &Job, name: &str) -> RuleResult<Option<Job>> {
         let Ok(queue) = self.core.job_queue(name) else { return Ok(None) };
         let moment = (queue.queue, job.delivery.due_at);
         if !self.arrivals.contains_key(&moment) {
@@ -102,9 +102,10 @@ impl Transaction<'_> {
         id.map_or(Ok(None), |id| self.load_stored(queue, id))
     }
 
-    fn read_arrivals(&mut self, (queue, at): (QueueNumber, Timestamp)) -> Step<Arrivals> {
+    fn read_arrivals(&mut self, (queue, at): (QueueNumber, Timestamp)) -> RuleResult<Arrivals> {
         let ids = JobId::all_at(at);
-        let (from, until) = (IndexKey::id(queue, *ids.start()), IndexKey::id(queue, *ids.end()).after());
+        let from = IndexKey::id(queue, *ids.start());
+        let until = IndexKey::id(queue, *ids.end()).after();
         let found = self.scan(Included(&from), &until, usize::MAX)?;
         let jobs = found.iter().filter_map(|(_, value)| value.job());
         let rows = self.each(jobs, Self::row)?;

@@ -21,7 +21,7 @@
 
 use std::sync::Arc;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::limits::RESULT_KEPT_FOR;
 use crate::job::transaction::{Job, Tally, Transaction};
 use crate::job::{FailureReason, JobIdentity, JobState, JobValue, Span};
@@ -79,7 +79,7 @@ impl Job {
 
 impl Transaction<'_> {
     /// Ends a job. Returns `false`, with nothing changed, if it cannot fail because another job holds its FIFO key.
-    pub(crate) fn end(&mut self, job: &Job, end: End<'_>) -> Step<bool> {
+    pub(crate) fn end(&mut self, job: &Job, end: End<'_>) -> RuleResult<bool> {
         let has_ended = self.end_alone(job, end);
         if matches!(has_ended, Ok(false)) {
             return Ok(false);
@@ -94,7 +94,7 @@ impl Transaction<'_> {
     }
 
     /// As [`Self::end`], for a caller that updates the children itself.
-    pub(in crate::job) fn end_alone(&mut self, job: &Job, end: End<'_>) -> Step<bool> {
+    pub(in crate::job) fn end_alone(&mut self, job: &Job, end: End<'_>) -> RuleResult<bool> {
         let mut next = job.clone();
         let output = end.output();
         let (state, reason) = match end {
@@ -153,7 +153,7 @@ impl Transaction<'_> {
         self.notify_failure(job, end.failure_reason(), output).and(notified).map(|()| true)
     }
 
-    fn erase(&mut self, job: &Job) -> Step<()> {
+    fn erase(&mut self, job: &Job) -> RuleResult<()> {
         let source_bytes = job.row.source.as_ref().map_or(0, |source| source.output_bytes);
         let stored = [
             ("output", job.row.output_bytes),
@@ -186,7 +186,7 @@ impl Transaction<'_> {
     }
 
     /// Stores the error of an attempt. `job` must be as it was during the attempt.
-    pub(in crate::job) fn record_failure(&mut self, job: &Job, error: Option<&str>) -> Step<()> {
+    pub(in crate::job) fn record_failure(&mut self, job: &Job, error: Option<&str>) -> RuleResult<()> {
         self.set_output(&mut job.clone(), error);
         self.record_attempt(job, error)
     }
@@ -226,7 +226,7 @@ impl Transaction<'_> {
             keep = RESULT_KEPT_FOR;
         }
         // The job must stay for as long as it holds its deduplication key.
-        let window = job.row.dedup.as_ref().and_then(|own| own.until);
+        let window = job.row.dedup.as_ref().and_then(|dedup| dedup.until);
         let held_until = window.filter(|_| state != DeliveryState::Cancelled).unwrap_or_default();
         self.core.jump.keep_until(self.now.plus(keep.duration())).max(held_until)
     }

@@ -1,13 +1,14 @@
 //! Copies a job that has ended to its dead-letter, `on_complete` and `on_failure` queues, in the commit that ends it.
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Payload, Tally, Transaction};
 use crate::job::{FailureReason, JobState, JobValue, Policy, Setting, SettingSet, Source, Successor};
 use crate::planted;
 
 impl Transaction<'_> {
-    pub(in crate::job) fn notify_end(&mut self, job: &Job, output: Option<&str>) -> Step<()> {
-        let (settings, state) = (&job.row.settings, job.state());
+    pub(in crate::job) fn notify_end(&mut self, job: &Job, output: Option<&str>) -> RuleResult<()> {
+        let settings = &job.row.settings;
+        let state = job.state();
         let dead_letter = settings.dead_letter.as_deref().filter(|_| state == JobState::Failed);
         let on_complete = settings.on_complete.as_deref();
         let on_complete =
@@ -26,7 +27,7 @@ impl Transaction<'_> {
         job: &Job,
         state: Option<JobState>,
         output: Option<&str>,
-    ) -> Step<()> {
+    ) -> RuleResult<()> {
         let Ok(queue) = self.core.job_queue(name) else { return Ok(()) };
         let (mut copy, payload) = self.draft_copy(queue, job);
         self.mark_as_copy(job, &mut copy, state, None, output);
@@ -53,7 +54,7 @@ impl Transaction<'_> {
         job: &Job,
         reason: Option<FailureReason>,
         error: Option<&str>,
-    ) -> Step<()> {
+    ) -> RuleResult<()> {
         let settings = &job.row.settings;
         let name = settings.on_failure.as_deref().filter(|_| reason.is_some());
         let Some(queue) = name.and_then(|name| self.core.job_queue(name).ok()) else { return Ok(()) };
@@ -81,7 +82,7 @@ impl Transaction<'_> {
         self.admit_copy(copy, &payload)
     }
 
-    fn admit_copy(&mut self, mut copy: Job, payload: &Payload) -> Step<()> {
+    fn admit_copy(&mut self, mut copy: Job, payload: &Payload) -> RuleResult<()> {
         if let Some(refusal) = self.admit(&copy, payload)? {
             self.mark_refused(&mut copy, refusal)?;
             self.admit(&copy, payload)?;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::request::check::check_count;
 use crate::job::settle::dead_letters::Origin;
 use crate::job::settle::end::End;
@@ -12,7 +12,7 @@ use crate::job::{JobKey, JobOutcome, JobQueueRow, Redrive, Redriven, Refusal, Su
 use crate::outcome::Rejection;
 
 impl Transaction<'_> {
-    pub(crate) fn redrive(&mut self, name: &str, redrive: &Redrive) -> Step<JobOutcome> {
+    pub(crate) fn redrive(&mut self, name: &str, redrive: &Redrive) -> RuleResult<JobOutcome> {
         let queue = self.core.job_queue(name)?;
         check_count("ids", redrive.ids.len())?;
         if redrive.destination.as_deref() == Some(name) {
@@ -36,7 +36,7 @@ impl Transaction<'_> {
 
     /// Redrives a job, by default to its source. Returns `None` if it is not waiting, must keep its place, or is the
     /// dead letter of a job that has been retried.
-    pub(crate) fn redrive_job(&mut self, job: &Job, redrive: &Redrive) -> Step<Option<Redriven>> {
+    pub(crate) fn redrive_job(&mut self, job: &Job, redrive: &Redrive) -> RuleResult<Option<Redriven>> {
         let job = &self.swept(job)?;
         // Taking a job from behind a held FIFO key would let it overtake the holder, and a suspended job must keep the
         // ID to which its signal will be sent. The heir of a copy for `on_failure` would not know the failure.
@@ -72,7 +72,7 @@ impl Transaction<'_> {
         failed: Option<&Job>,
         destination: &Arc<JobQueueRow>,
         redrive: &Redrive,
-    ) -> Step<Redriven> {
+    ) -> RuleResult<Redriven> {
         let (mut copy, payload) = self.draft_copy(destination, job);
         copy.keep_cost_of(job);
         let source = job
@@ -121,7 +121,12 @@ impl Transaction<'_> {
     }
 
     /// Stores a redriven job. That of a debounced job keeps the order of its key.
-    fn admit_heir(&mut self, dead_letter: &Job, heir: &mut Job, payload: &Payload) -> Step<Option<Refusal>> {
+    fn admit_heir(
+        &mut self,
+        dead_letter: &Job,
+        heir: &mut Job,
+        payload: &Payload,
+    ) -> RuleResult<Option<Refusal>> {
         let source = dead_letter
             .dead_letter_source()
             .filter(|source| self.core.number_of(&source.queue) == Some(heir.queue.queue));
@@ -143,7 +148,7 @@ impl Transaction<'_> {
     }
 
     /// Marks a failed job as redriven. In its own FIFO queue, its heir takes the key, so that no later job overtakes it.
-    fn replace_failed(&mut self, failed: &Job, heir: &Job, keep_blocked: bool) -> Step<()> {
+    fn replace_failed(&mut self, failed: &Job, heir: &Job, keep_blocked: bool) -> RuleResult<()> {
         let is_replaced = !(keep_blocked && failed.is_fifo());
         let mut redriven = failed.clone();
         let row = redriven.edit();

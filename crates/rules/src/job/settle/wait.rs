@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
 use crate::job::limits::RESULT_KEPT_FOR;
@@ -78,7 +78,7 @@ impl Core {
         id: JobId,
         wait: Span,
         stamp: &Stamp,
-    ) -> Step<Option<JobOutcome>> {
+    ) -> RuleResult<Option<JobOutcome>> {
         self.end_job_wait(call);
         let deadline = self.job_wait_deadline(call, wait, stamp)?;
         if deadline <= stamp.now {
@@ -100,7 +100,7 @@ impl Core {
         call: WaiterId,
         wait: Span,
         stamp: &Stamp,
-    ) -> Step<Timestamp> {
+    ) -> RuleResult<Timestamp> {
         check_span("wait", Some(wait), Span::ZERO, WAIT_MAX.into())?;
         Ok(self.tasks.calls.get(&call).map_or(stamp.now, |(_, at)| *at).plus(wait.duration()))
     }
@@ -111,9 +111,10 @@ impl Core {
         jobs: Vec<(QueueNumber, JobId)>,
         interest: Interest,
         until: Timestamp,
-    ) -> Step<()> {
+    ) -> RuleResult<()> {
         // Counted apart from long polls, so that callers cannot lock out the workers that they wait for.
-        let (waiters, limit) = (&mut self.jobs.waiters, self.settings.waiters);
+        let waiters = &mut self.jobs.waiters;
+        let limit = self.settings.waiters;
         if waiters.by_call.len() >= limit {
             return Err(Rejection::WaiterLimit { limit }.into());
         }

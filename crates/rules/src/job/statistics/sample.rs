@@ -4,7 +4,7 @@ use std::ops::Bound::Included;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
 use crate::job::limits::{SAMPLE_INTERVAL, SAMPLE_RETENTION_MAX, SAMPLE_RETENTION_MIN};
@@ -32,7 +32,7 @@ impl Core {
         id: WaiterId,
         supervise: &Supervise,
         stamp: &Stamp,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         let retention = supervise.sample_retention;
         check_span("statistics_retention", retention, SAMPLE_RETENTION_MIN, SAMPLE_RETENTION_MAX)?;
         let queues: Vec<QueueNumber> = match &supervise.queue {
@@ -70,7 +70,7 @@ impl Core {
     }
 
     /// Samples the queues that have changed, a bounded number per batch.
-    pub(crate) fn sample_changed(&mut self, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn sample_changed(&mut self, stamp: &Stamp) -> RuleResult<()> {
         if self.jobs.statistics.sampling.is_empty() {
             self.jobs.statistics.due_at = None;
             let changed = std::mem::take(&mut self.jobs.statistics.changed);
@@ -99,7 +99,7 @@ impl Core {
     }
 
     /// Waits until the head of each queue's ready index is cached, which gives the age of its oldest message.
-    pub(crate) fn await_ready_heads(&mut self, queues: &[QueueNumber]) -> Step<()> {
+    pub(crate) fn await_ready_heads(&mut self, queues: &[QueueNumber]) -> RuleResult<()> {
         let is_unread = |queue: &QueueState| queue.ready.len() == 0 && !queue.ready.is_complete();
         let unread: Vec<_> =
             queues.iter().filter(|queue| self.queues.get(queue).is_some_and(is_unread)).collect();
@@ -107,7 +107,7 @@ impl Core {
         if unread.is_empty() { Ok(()) } else { Err(Stop::Watch) }
     }
 
-    fn sample(&mut self, queues: &[QueueNumber], stamp: &Stamp) -> Step<()> {
+    fn sample(&mut self, queues: &[QueueNumber], stamp: &Stamp) -> RuleResult<()> {
         // The remaining space is for settlements, which free more. The next sample covers the gap.
         if self.space_low {
             return Ok(());
@@ -124,7 +124,7 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn last_sample(&mut self, queue: QueueNumber) -> Step<Option<Arc<Sample>>> {
+    pub(crate) fn last_sample(&mut self, queue: QueueNumber) -> RuleResult<Option<Arc<Sample>>> {
         let prefix = JobKey::new(queue, "sample", "");
         Ok(self.first(Included(&prefix), &prefix.end(), 1)?.and_then(|(_, value)| sample_of(value)))
     }
@@ -136,7 +136,7 @@ impl Transaction<'_> {
     }
 
     /// Writes a sample, unless the queue is deleted or was sampled in this millisecond. Returns whether it did.
-    fn write_sample(&mut self, number: QueueNumber) -> Step<bool> {
+    fn write_sample(&mut self, number: QueueNumber) -> RuleResult<bool> {
         let core = self.core;
         let Some(queue) = core.queues.get(&number).filter(|queue| !queue.row.deleted) else {
             return Ok(false);
@@ -153,12 +153,16 @@ impl Transaction<'_> {
             &JobKey::new(number, "sample", "").end(),
             PRUNED_MAX,
         );
-        let (blocked, last, outdated) = (blocked?, last?, outdated?);
+        let blocked = blocked?;
+        let last = last?;
+        let outdated = outdated?;
         if last.as_ref().is_some_and(|last| last.at >= self.now) {
             return Ok(false);
         }
-        let (counters, statistics) = (core.counters_of(queue), &core.jobs.statistics);
-        let (counts, totals) = (JobCounts::of(&counters, blocked), core.throughput(queue));
+        let counters = core.counters_of(queue);
+        let statistics = &core.jobs.statistics;
+        let counts = JobCounts::of(&counters, blocked);
+        let totals = core.throughput(queue);
         let opened_with = statistics.opened_with.get(&number).copied();
         let before = last.as_ref().map(|last| last.totals).or(opened_with).unwrap_or_default();
         let (wait, run) = statistics.latencies.get(&number).cloned().unwrap_or_default();
@@ -198,7 +202,7 @@ impl Transaction<'_> {
         from: Timestamp,
         to: Timestamp,
         limit: usize,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         let queue = self.core.existing(name)?;
         check_count("limit", limit)?;
         let until = self.first_outdated(queue, self.now).min(JobKey::sample(queue, from)).end();

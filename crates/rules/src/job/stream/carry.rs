@@ -3,12 +3,12 @@
 //! Only a job with a journal passes its stream on. Any other emits everything again.
 
 use super::{Place, Stream};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Transaction};
 use crate::planted;
 
 impl Transaction<'_> {
-    pub(in crate::job) fn keep_stream(&mut self, failed: &Job, letter: &mut Job) -> Step<()> {
+    pub(in crate::job) fn keep_stream(&mut self, failed: &Job, letter: &mut Job) -> RuleResult<()> {
         let stream = failed.row.stream.as_deref().filter(|_| failed.row.journal.is_some());
         let kept = self.copy_stream(stream, &Place::own(failed), &Place::source(letter))?;
         if let Some(source) = &mut letter.edit().source {
@@ -18,7 +18,7 @@ impl Transaction<'_> {
     }
 
     /// Call it once the heir has its journal.
-    pub(in crate::job) fn inherit_stream(&mut self, job: &Job, heir: &mut Job) -> Step<()> {
+    pub(in crate::job) fn inherit_stream(&mut self, job: &Job, heir: &mut Job) -> RuleResult<()> {
         let (stream, place) = match job.dead_letter_source() {
             Some(_) => (job.row.source_stream(), Place::source(job)),
             None => (job.row.stream.as_deref(), Place::own(job)),
@@ -33,7 +33,7 @@ impl Transaction<'_> {
         stream: Option<&Stream>,
         from: &Place,
         to: &Place,
-    ) -> Step<Option<Box<Stream>>> {
+    ) -> RuleResult<Option<Box<Stream>>> {
         let Some(stream) = stream else { return Ok(None) };
         let pages =
             (0..stream.pages()).map(|number| (from.page(number), to.page(number), stream.page_bytes()));

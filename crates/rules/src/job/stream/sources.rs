@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Appender, ChunkOrigin, ChunkSource, Stream, StreamItem};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::journal::STEP_BYTES;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{StepKind, StepRow, StepView};
@@ -97,7 +97,7 @@ impl Appender {
 
 impl Transaction<'_> {
     /// Discards the chunks that a job which has just been leased will emit again. Returns the job as it is saved.
-    pub(in crate::job) fn begin_run(&mut self, job: Job) -> Step<Job> {
+    pub(in crate::job) fn begin_run(&mut self, job: Job) -> RuleResult<Job> {
         let job = self.withdraw_progress(job)?;
         if job.row.stream.is_none() {
             return Ok(job);
@@ -129,7 +129,7 @@ impl Transaction<'_> {
     }
 
     /// Discards the chunks of a step's earlier tries, in case its latest has emitted none. The caller saves the job.
-    pub(in crate::job) fn discard_earlier_tries(&mut self, job: &mut Job, step: &StepRow) -> Step<()> {
+    pub(in crate::job) fn discard_earlier_tries(&mut self, job: &mut Job, step: &StepRow) -> RuleResult<()> {
         if job.row.stream.is_none() {
             return Ok(());
         }

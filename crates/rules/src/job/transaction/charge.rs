@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::job::transaction::Transaction;
 use crate::job::{JobKey, JobValue};
 use crate::outcome::Rejection;
@@ -47,7 +47,7 @@ impl Charge {
 
 impl Transaction<'_> {
     /// Returns an entry whose value has about this size.
-    pub(crate) fn get_large(&mut self, key: &JobKey, bytes: u64) -> Step<Option<JobValue>> {
+    pub(crate) fn get_large(&mut self, key: &JobKey, bytes: u64) -> RuleResult<Option<JobValue>> {
         if bytes == 0 {
             return Ok(None);
         }
@@ -55,13 +55,13 @@ impl Transaction<'_> {
     }
 
     /// Returns an output or a result of this size, for the response.
-    pub(in crate::job) fn text(&mut self, key: &JobKey, bytes: u64) -> Step<Option<Arc<str>>> {
+    pub(in crate::job) fn text(&mut self, key: &JobKey, bytes: u64) -> RuleResult<Option<Arc<str>>> {
         self.charge.returned += bytes;
         self.text_to_copy(key, bytes)
     }
 
     /// As [`Self::text`], for one that is only written again.
-    pub(in crate::job) fn text_to_copy(&mut self, key: &JobKey, bytes: u64) -> Step<Option<Arc<str>>> {
+    pub(in crate::job) fn text_to_copy(&mut self, key: &JobKey, bytes: u64) -> RuleResult<Option<Arc<str>>> {
         Ok(if let Some(JobValue::Text(text)) = self.get_large(key, bytes)? { Some(text) } else { None })
     }
 
@@ -80,8 +80,8 @@ impl Transaction<'_> {
     pub(in crate::job) fn each_that_fits<I, T>(
         &mut self,
         items: impl IntoIterator<Item = I>,
-        mut work: impl FnMut(&mut Self, I) -> Step<T>,
-    ) -> Step<Vec<T>> {
+        mut work: impl FnMut(&mut Self, I) -> RuleResult<T>,
+    ) -> RuleResult<Vec<T>> {
         let results = self.each(items.into_iter().enumerate(), |transaction, (index, item)| {
             (index == 0 || !transaction.is_full()).then(|| work(transaction, item)).transpose()
         })?;
@@ -93,8 +93,8 @@ impl Transaction<'_> {
     pub(crate) fn each_or_split<I, T>(
         &mut self,
         items: impl IntoIterator<Item = I>,
-        mut work: impl FnMut(&mut Self, I) -> Step<T>,
-    ) -> Step<Vec<T>> {
+        mut work: impl FnMut(&mut Self, I) -> RuleResult<T>,
+    ) -> RuleResult<Vec<T>> {
         if std::mem::replace(&mut self.is_within_item, true) {
             return self.each(items, work);
         }

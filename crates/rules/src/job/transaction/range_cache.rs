@@ -86,7 +86,8 @@ impl<K: RangeKey> RangeCache<K> {
         skip: impl Fn(&K) -> bool,
     ) -> Result<Option<(&'a K, &'a JobValue)>, &'a K> {
         let (Included(start) | Excluded(start)) = from else { return Ok(None) };
-        let (mut known_to, mut gap_empty) = (start, false);
+        let mut known_to = start;
+        let mut gap_empty = false;
         if let Some((key, slot)) = self.slots.range(..=start).next_back() {
             gap_empty = slot.gap_empty;
             if let Some(value) = slot.value.as_ref().filter(|_| from == Included(key) && !skip(key)) {
@@ -153,7 +154,8 @@ impl<K: RangeKey> RangeCache<K> {
     /// Caches the result of a read, unless the key's state is already known.
     fn admit(&mut self, key: &K, value: Option<JobValue>) {
         if !self.slots.contains_key(key) {
-            let (gap_empty, stored) = (self.is_in_empty_gap(key), value.is_some());
+            let gap_empty = self.is_in_empty_gap(key);
+            let stored = value.is_some();
             self.insert(
                 key.clone(),
                 Slot { value, gap_empty, stored, changed_in: CommitSequence(0), serial: 0 },

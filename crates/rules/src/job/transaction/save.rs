@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::QueueNumber;
 use crate::job::fetch::lanes::Listing;
 use crate::job::transaction::{Job, Transaction};
@@ -67,7 +67,9 @@ impl Job {
 
     /// Returns the entries that refer to it.
     fn entries(&self) -> Vec<Entry> {
-        let (queue, order, state) = (self.queue.queue, self.delivery.entered, self.state());
+        let queue = self.queue.queue;
+        let order = self.delivery.entered;
+        let state = self.state();
         let mut entries = Vec::new();
         entries.extend(self.dedup_entry().map(|key| (key, Some(RefusalReason::DuplicateKey))));
         entries.extend(self.debounce_entry().map(|key| (key, None)));
@@ -83,17 +85,18 @@ impl Job {
         }
         // A dead letter only keeps the place for a redrive.
         if let Some(flow) = self.row.flow.as_ref().filter(|_| self.row.source.is_none()) {
-            entries
-                .extend([queue, QueueNumber::NONE].map(|own| (JobKey::flow(own, flow.id).at(order), None)));
+            entries.extend(
+                [queue, QueueNumber::NONE].map(|owner| (JobKey::flow(owner, flow.id).at(order), None)),
+            );
         }
         let is_last_heir = self.row.source.is_none() && self.row.redriven_as().is_none();
         if let Some(first) = self.row.sent_as.as_ref().filter(|_| is_last_heir) {
-            entries.extend([queue, QueueNumber::NONE].map(|own| (first.heirs(own).at(order), None)));
+            entries.extend([queue, QueueNumber::NONE].map(|owner| (first.heirs(owner).at(order), None)));
         }
         for list in &self.row.wait_lists {
             entries.extend(
                 [queue, QueueNumber::NONE]
-                    .map(|own| (JobKey::numbered(own, "awaited", *list).at(order), None)),
+                    .map(|owner| (JobKey::numbered(owner, "awaited", *list).at(order), None)),
             );
         }
         if self.is_stuck() {
@@ -124,10 +127,14 @@ impl Job {
 impl Transaction<'_> {
     /// Replaces `old` with `new`, either of which may be absent. If `new` conflicts with another job, changes
     /// nothing and returns the conflict.
-    pub(in crate::job) fn save(&mut self, old: Option<&Job>, new: Option<&Job>) -> Step<Option<Refusal>> {
+    pub(in crate::job) fn save(
+        &mut self,
+        old: Option<&Job>,
+        new: Option<&Job>,
+    ) -> RuleResult<Option<Refusal>> {
         let Some(job) = new.or(old) else { return Ok(None) };
-        let (before, after) =
-            (old.map(Job::entries).unwrap_or_default(), new.map(Job::entries).unwrap_or_default());
+        let before = old.map(Job::entries).unwrap_or_default();
+        let after = new.map(Job::entries).unwrap_or_default();
         let added = after.iter().filter(|entry| !before.contains(entry));
         // All five are attempted before any miss is returned, so that one read serves them.
         let conflicts = self.each(added, |transaction, entry| transaction.conflict(job, entry));
@@ -135,11 +142,14 @@ impl Transaction<'_> {
         let counts = self.each([old, new], |transaction, job| {
             job.and_then(Job::counted_in).map(|key| Ok((transaction.count(&key)?, key))).transpose()
         });
-        let (groups, lanes) = (self.recount_groups(&job.queue, old, new), self.touched_lanes(old, new));
+        let groups = self.recount_groups(&job.queue, old, new);
+        let lanes = self.touched_lanes(old, new);
         if let Some(conflict) = conflicts?.into_iter().flatten().next().or(waiter?) {
             return Ok(Some(conflict));
         }
-        let (counts, groups, lanes) = (counts?, groups?, lanes?);
+        let counts = counts?;
+        let groups = groups?;
+        let lanes = lanes?;
         groups.into_iter().for_each(|(key, value)| self.put(key, value));
         if let [from, to] = &counts[..] {
             self.move_count(from.as_ref(), to.as_ref());
@@ -178,7 +188,7 @@ impl Transaction<'_> {
         _ = self.head_of_lane(old);
     }
 
-    pub(in crate::job) fn would_conflict(&mut self, old: &Job, new: &Job) -> Step<bool> {
+    pub(in crate::job) fn would_conflict(&mut self, old: &Job, new: &Job) -> RuleResult<bool> {
         let before = old.entries();
         let added = new.entries().into_iter().filter(|entry| !before.contains(entry));
         Ok(self
@@ -188,11 +198,11 @@ impl Transaction<'_> {
     }
 
     /// Saves a change that adds no unique entry, so it cannot conflict.
-    pub(crate) fn replace(&mut self, old: &Job, new: &Job) -> Step<()> {
+    pub(crate) fn replace(&mut self, old: &Job, new: &Job) -> RuleResult<()> {
         self.save(Some(old), Some(new)).map(drop)
     }
 
-    fn conflict(&mut self, job: &Job, (key, reason): &Entry) -> Step<Option<Refusal>> {
+    fn conflict(&mut self, job: &Job, (key, reason): &Entry) -> RuleResult<Option<Refusal>> {
         let Some(reason) = *reason else { return Ok(None) };
         let other =
             if reason == RefusalReason::DuplicateKey { self.dedup_holder(job) } else { self.get_ref(key) };

@@ -73,7 +73,8 @@ impl Transaction<'_> {
     /// Reports the end of an active job's lease to its worker, if that identified itself.
     pub(crate) fn abort_handler(&mut self, job: &Job, reason: AbortReason) {
         if let Some(worker) = self.core.jobs.holders.worker_of(job.delivery.sequence) {
-            let (row, generation) = (Arc::clone(&job.row), job.delivery.lease_generation);
+            let row = Arc::clone(&job.row);
+            let generation = job.delivery.lease_generation;
             self.tally(job.queue.queue, Tally::Aborted(worker.clone(), row, generation, reason));
         }
     }
@@ -89,7 +90,8 @@ impl Core {
         generation: LeaseGeneration,
         reason: AbortReason,
     ) -> u64 {
-        let (queue, now) = (self.name_of(queue), self.environment.stamp.as_millis().unsigned_abs() * 1_000);
+        let queue = self.name_of(queue);
+        let now = self.environment.stamp.as_millis().unsigned_abs() * 1_000;
         let Cancellations { by_worker, by_number } = &mut self.jobs.cancellations;
         let number = by_number.last_key_value().map_or(now, |(last, _)| now.max(last + 1));
         by_number.insert(number, worker);

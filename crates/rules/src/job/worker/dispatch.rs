@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::transaction::{Tally, Transaction};
@@ -25,19 +25,24 @@ impl Core {
         call: WaiterId,
         command: &WorkerCommand,
         stamp: &Stamp,
-    ) -> Step<Option<WorkerOutcome>> {
+    ) -> RuleResult<Option<WorkerOutcome>> {
         match command {
             WorkerCommand::Abandon(worker, numbers) => {
                 self.abandon_fetches(*worker, numbers, stamp).map(Some)
             }
-            WorkerCommand::List(queue, after, limit) => {
+            WorkerCommand::List { queue, after, limit } => {
                 self.list_workers(queue.as_deref(), *after, *limit, stamp.now).map(Some)
             }
             WorkerCommand::Watch(watch) => self.begin_watch(call, watch, stamp),
         }
     }
 
-    fn abandon_fetches(&mut self, worker: WorkerId, numbers: &[u64], stamp: &Stamp) -> Step<WorkerOutcome> {
+    fn abandon_fetches(
+        &mut self,
+        worker: WorkerId,
+        numbers: &[u64],
+        stamp: &Stamp,
+    ) -> RuleResult<WorkerOutcome> {
         check_range("fetch_numbers", numbers.len(), 1, ABANDONED_PER_CALL_MAX)?;
         self.check_worker_reach(worker)?;
         let rows = numbers.iter().flat_map(|number| self.jobs.holders.of_fetch(worker, *number));
@@ -50,7 +55,7 @@ impl Core {
     }
 
     /// Rejects a command in the name of a worker that watches, or holds a job of, a queue out of reach.
-    pub(in crate::job) fn check_worker_reach(&self, worker: WorkerId) -> Step<()> {
+    pub(in crate::job) fn check_worker_reach(&self, worker: WorkerId) -> RuleResult<()> {
         if !self.reach.is_limited() {
             return Ok(());
         }
@@ -65,7 +70,7 @@ impl Core {
         after: Option<WorkerId>,
         limit: usize,
         now: Timestamp,
-    ) -> Step<WorkerOutcome> {
+    ) -> RuleResult<WorkerOutcome> {
         let only = queue.map(|name| self.existing(name)).transpose()?;
         let pairs = self.jobs.roster.pairs(now).chain(self.jobs.holders.pairs());
         let is_wanted = |(queue, id): &(QueueNumber, WorkerId)| {
@@ -135,7 +140,9 @@ impl Core {
     }
 
     fn busy_workers(&self, queue: QueueNumber, now: Timestamp) -> Option<JobWhy> {
-        let (mut workers, mut slots, mut stuck) = (0, 0, None);
+        let mut workers = 0;
+        let mut slots = 0;
+        let mut stuck = None;
         for member in self.jobs.roster.of_queue(queue, now).filter(|member| now < member.missing_at) {
             let entries = || member.entries.iter().filter(|entry| entry.queue == queue);
             let stopping = entries().find_map(|entry| entry.stopping);
@@ -174,7 +181,7 @@ impl Core {
 
 impl Transaction<'_> {
     /// Requeues a job whose lease never reached its worker.
-    fn release_undelivered(&mut self, delivery: Sequence) -> Step<bool> {
+    fn release_undelivered(&mut self, delivery: Sequence) -> RuleResult<bool> {
         let Some(job) = self.delivery(delivery)?.and_then(|row| self.job_of(row)) else {
             return Ok(false);
         };

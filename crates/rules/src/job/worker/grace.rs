@@ -36,7 +36,9 @@ impl Core {
 impl Transaction<'_> {
     /// Returns when an active job's grace period ends, if it is in one.
     pub(crate) fn grace_end(&self, job: &Job) -> Option<Timestamp> {
-        let (settings, delivery, resumed_at) = (&job.row.settings, &job.delivery, self.core.jobs.resumed_at);
+        let settings = &job.row.settings;
+        let delivery = &job.delivery;
+        let resumed_at = self.core.jobs.resumed_at;
         let expiry = delivery.leased_at.plus(settings.expire_in.duration());
         let latest = resumed_at.max(expiry).plus(OUTAGE_GRACE.duration());
         let end = resumed_at.plus(settings.heartbeat.unwrap_or(OUTAGE_GRACE).duration()).min(latest);

@@ -47,7 +47,8 @@ impl Holders {
         let (key, _) = self.by_delivery.remove(&delivery)?;
         let row = self.rows.get_mut(&key)?;
         row.leases.retain(|(_, own, _)| *own != delivery);
-        let (counted, is_empty) = ((row.queue, key.0), row.leases.is_empty());
+        let counted = (row.queue, key.0);
+        let is_empty = row.leases.is_empty();
         match self.counts.get_mut(&counted) {
             Some(count) if *count > 1 => *count -= 1,
             _ => _ = self.counts.remove(&counted),

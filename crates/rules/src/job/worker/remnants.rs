@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::stopping::CHECK_INTERVAL;
 use super::{STOPPING_MAX, Watch, Worker, WorkerId};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::job::transaction::{Job, JobName, Tally, Transaction};
 use crate::job::{JobId, JobQueueRow, JobRef, JobState, JobWhy};
@@ -83,7 +83,7 @@ pub(crate) struct RemnantChanges {
 impl Remnants {
     fn causes(&self, job: JobName) -> impl Iterator<Item = Cause> {
         let from = self.by_job.range((job, Cause::FIRST)..);
-        from.take_while(move |(own, _)| *own == job).map(|(_, cause)| *cause)
+        from.take_while(move |(name, _)| *name == job).map(|(_, cause)| *cause)
     }
 
     pub(in crate::job) fn has(&self, job: JobName) -> bool {
@@ -130,7 +130,8 @@ impl Remnants {
 
 impl Core {
     pub(super) fn begin_remnant(&mut self, cause: Cause, job: JobName, why: Option<JobWhy>) {
-        let (remnants, now) = (&mut self.jobs.remnants, self.environment.stamp);
+        let remnants = &mut self.jobs.remnants;
+        let now = self.environment.stamp;
         if remnants.by_cause.len() >= REMNANTS_MAX {
             return;
         }
@@ -187,8 +188,8 @@ impl Core {
             _ => None,
         });
         for (cause, (queue, id)) in own.collect::<Vec<_>>() {
-            let mut watched = watch.queues.iter().filter(|own| self.number_of(&own.queue) == Some(queue));
-            let is_unlisted = !watched.any(|own| own.stopping.contains(&id));
+            let mut watched = watch.queues.iter().filter(|entry| self.number_of(&entry.queue) == Some(queue));
+            let is_unlisted = !watched.any(|entry| entry.stopping.contains(&id));
             self.jobs.remnants.by_cause.entry(cause).and_modify(|remnant| remnant.is_unlisted = is_unlisted);
             if self.has_remnant_ended(cause, now) {
                 self.end_remnant(cause);
@@ -244,7 +245,7 @@ impl Transaction<'_> {
     }
 
     /// Returns whether a due job has to wait for a remnant. One that has run before waits only for those of its children.
-    pub(in crate::job) fn awaits_remnant(&mut self, job: &Job) -> Step<bool> {
+    pub(in crate::job) fn awaits_remnant(&mut self, job: &Job) -> RuleResult<bool> {
         if job.row.has_calls() {
             return self.has_ending_call(job);
         }
@@ -257,7 +258,7 @@ impl Transaction<'_> {
         &mut self,
         queue: &Arc<JobQueueRow>,
         head: JobRef,
-    ) -> Step<Option<JobRef>> {
+    ) -> RuleResult<Option<JobRef>> {
         if self.core.jobs.remnants.is_empty() {
             return Ok(None);
         }

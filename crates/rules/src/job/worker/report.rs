@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::evidence::truncated;
 use crate::id::LeaseGeneration;
 use crate::job::limits::{
@@ -113,7 +113,7 @@ fn shortened(line: &str) -> Box<str> {
 }
 
 impl Transaction<'_> {
-    pub(in crate::job) fn report(&mut self, name: &str, new: &NewReport) -> Step<JobOutcome> {
+    pub(in crate::job) fn report(&mut self, name: &str, new: &NewReport) -> RuleResult<JobOutcome> {
         let job = self.store_report(self.core.job_queue(name)?, new)?;
         if self.core.space_exhausted
             && self.writes.entries.values().any(|value| matches!(value, Some(JobValue::Page(_))))
@@ -131,7 +131,7 @@ impl Transaction<'_> {
         &mut self,
         queue: &Arc<JobQueueRow>,
         new: &NewReport,
-    ) -> Step<()> {
+    ) -> RuleResult<()> {
         if !self.core.space_exhausted {
             return self.store_report(queue, new).map(drop);
         }
@@ -151,7 +151,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the job as it is saved, or `None` if it takes no report under that lease.
-    fn store_report(&mut self, queue: &Arc<JobQueueRow>, new: &NewReport) -> Step<Option<Job>> {
+    fn store_report(&mut self, queue: &Arc<JobQueueRow>, new: &NewReport) -> RuleResult<Option<Job>> {
         check_bytes("progress", new.progress.as_deref(), PROGRESS_BYTES_MAX)?;
         check_range("logs", new.lines.len(), 0, LOG_LINES_MAX)?;
         new.check_chunks()?;
@@ -198,7 +198,7 @@ impl Transaction<'_> {
             && (job.state() == JobState::Active || was_aborted)
     }
 
-    pub(crate) fn report_of(&mut self, job: &Job) -> Step<Option<Arc<JobReport>>> {
+    pub(crate) fn report_of(&mut self, job: &Job) -> RuleResult<Option<Arc<JobReport>>> {
         let bytes = job.row.report_bytes.into();
         let stored = if bytes > 0 { self.get_large(&job.entry("report"), bytes)? } else { None };
         Ok(if let Some(JobValue::Report(report)) = stored { Some(report) } else { None })

@@ -70,7 +70,7 @@ pub(crate) struct Roster {
 }
 
 fn size_of_watch(watch: &Watch) -> usize {
-    let filters = watch.queues.iter().map(|own| &own.fetch).map(|fetch| {
+    let filters = watch.queues.iter().map(|watched| &watched.fetch).map(|fetch| {
         fetch.ignore_groups.len() + fetch.group_limit.as_ref().map_or(0, |limit| limit.tiers.len())
     });
     1 + watch.queues.len() + filters.sum::<usize>()
@@ -137,7 +137,9 @@ impl Roster {
 
     /// Opens a watch. The worker's previous one must have been closed.
     pub(crate) fn open(&mut self, call: WaiterId, watch: &Watch, entries: Vec<Entry>, now: Timestamp) {
-        let (id, deadline, size) = (watch.worker.id, now.plus(watch.wait.duration()), size_of_watch(watch));
+        let id = watch.worker.id;
+        let deadline = now.plus(watch.wait.duration());
+        let size = size_of_watch(watch);
         self.remove(id);
         self.size += size;
         self.deadlines.insert((deadline, id));

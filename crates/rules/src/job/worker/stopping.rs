@@ -34,7 +34,7 @@ impl Place {
     }
 
     pub(crate) fn is_in(&self, group: &JobGroup) -> bool {
-        self.job.group.as_ref().is_some_and(|own| own.id == group.id)
+        self.job.group.as_ref().is_some_and(|kept| kept.id == group.id)
     }
 
     pub(crate) fn why(&self) -> JobWhy {
@@ -77,7 +77,7 @@ impl Core {
     pub(super) fn hears_cancellations(&self, worker: WorkerId, queue: QueueNumber, now: Timestamp) -> bool {
         let roster = &self.jobs.roster;
         if roster.watches(worker, queue) {
-            roster.get(worker).is_some_and(|own| own.hears_cancellations && now < own.missing_at)
+            roster.get(worker).is_some_and(|entry| entry.hears_cancellations && now < entry.missing_at)
         } else {
             let fetched = self.jobs.places.newcomers.get(&(queue, worker));
             fetched.is_some_and(|(first, _)| now.since(*first) < RENEWAL_TIMEOUT)
@@ -87,7 +87,8 @@ impl Core {
     /// Frees the places of the cancellations that a worker has seen, unless it lists their handlers as still running. Call
     /// it once the watch is in the roster.
     pub(super) fn free_stopped_places(&mut self, watch: &Watch, now: Timestamp) {
-        let (worker, roster) = (watch.worker.id, &self.jobs.roster);
+        let worker = watch.worker.id;
+        let roster = &self.jobs.roster;
         let has_left = watch.queues.is_empty();
         self.jobs
             .places
@@ -95,10 +96,10 @@ impl Core {
             .retain(|(queue, id), _| *id != worker || !(has_left || roster.watches(worker, *queue)));
         self.free_places(|core, (queue, number), place| {
             let is_seen = watch.cancellations_after.is_some_and(|seen| seen >= number);
-            let mut watched = watch.queues.iter().filter(|own| core.number_of(&own.queue) == Some(queue));
+            let mut watched = watch.queues.iter().filter(|entry| core.number_of(&entry.queue) == Some(queue));
             place.worker.id == worker
                 && (!core.hears_cancellations(worker, queue, now)
-                    || is_seen && !watched.any(|own| own.stopping.contains(&place.job.id)))
+                    || is_seen && !watched.any(|entry| entry.stopping.contains(&place.job.id)))
         });
         self.note_listed_handlers(watch, now);
     }

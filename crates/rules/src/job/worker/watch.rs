@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::command::{Command, WaiterId};
 use crate::id::QueueNumber;
 use crate::job::fetch::serve::check_fetch;
@@ -40,7 +40,7 @@ impl Core {
         call: WaiterId,
         watch: &Watch,
         stamp: &Stamp,
-    ) -> Step<Option<WorkerOutcome>> {
+    ) -> RuleResult<Option<WorkerOutcome>> {
         check_watch(watch)?;
         let id = watch.worker.id;
         self.check_worker_reach(id)?;
@@ -51,9 +51,11 @@ impl Core {
             return Err(Rejection::WaiterLimit { limit: ROSTER_SIZE_MAX }.into());
         }
         self.end_watch(id, stamp.now);
-        let (mut entries, mut missing) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut missing = Vec::new();
         for (index, own) in watch.queues.iter().enumerate() {
-            let (is_waiting, stopping) = (own.fetch.max_jobs > 0, own.stopping.first().copied());
+            let is_waiting = own.fetch.max_jobs > 0;
+            let stopping = own.stopping.first().copied();
             match self.number_of(&own.queue) {
                 Some(queue) => entries.push(Entry { index, queue, slots: own.slots, is_waiting, stopping }),
                 None => missing.extend(is_waiting.then_some(index)),
@@ -112,7 +114,7 @@ impl Core {
         }
     }
 
-    pub(crate) fn wake_workers(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn wake_workers(&mut self, number: QueueNumber, stamp: &Stamp) -> RuleResult<()> {
         let mut reserved = self.jobs.reserved_in(number);
         // Skip an entry that is identical to one that just found nothing.
         let mut unserved: Option<(Arc<Command>, usize)> = None;
@@ -176,7 +178,9 @@ impl Core {
         reserved: usize,
         stamp: &Stamp,
     ) -> Result<bool, Stop> {
-        let Some(counters) = self.queues.get(&queue.queue).map(|own| own.counters) else { return Ok(false) };
+        let Some(counters) = self.queues.get(&queue.queue).map(|state| state.counters) else {
+            return Ok(false);
+        };
         let candidates = counters.ready + if fetch.ignore_start { counters.delayed } else { 0 };
         if candidates <= reserved as u64 || reserved >= JOBS_MAX {
             return Ok(false);

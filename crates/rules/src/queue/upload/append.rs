@@ -21,7 +21,8 @@ impl Core {
         if append.number != chunks {
             return Err(Rejection::out_of_range("number", append.number, chunks).into());
         }
-        let (length, most) = (append.data.len(), self.settings.chunk_bytes);
+        let length = append.data.len();
+        let most = self.settings.chunk_bytes;
         let whole = u64::from(chunks) * u64::try_from(most).unwrap_or(u64::MAX);
         if length == 0 || length > most || upload.bytes != whole {
             let limit = format!("1 to {most} bytes; only the last chunk may be shorter than the maximum");

@@ -24,7 +24,7 @@ pub(super) fn awaits(core: &Core, command: &Command) -> Awaits {
         Command::App(AppCommand::Get | AppCommand::GetAll | AppCommand::Lease(_))
         | Command::Evidence(_)
         | Command::PurgeQueue { .. }
-        | Command::Worker(WorkerCommand::List(..)) => Awaits::End,
+        | Command::Worker(WorkerCommand::List { .. }) => Awaits::End,
         Command::Job(command) => job_awaits(command),
         // SQL cannot cancel a topic's message, so groups and pushes have only sends to miss; see `may_miss`.
         Command::Lease(lease) if !core.is_group(&lease.queue) => Awaits::End,
@@ -42,7 +42,9 @@ fn job_awaits(command: &JobCommand) -> Awaits {
     };
     match command {
         JobCommand::Commit(steps) => steps.iter().map(of_step).max().unwrap_or(Awaits::Nothing),
-        JobCommand::CreateQueue(..) | JobCommand::Report(..) | JobCommand::StoreSteps(..) => Awaits::Nothing,
+        JobCommand::CreateQueue { .. } | JobCommand::Report(..) | JobCommand::StoreSteps(..) => {
+            Awaits::Nothing
+        }
         JobCommand::Declare(declare) if declare.mode != DeclareMode::Apply => Awaits::Nothing,
         JobCommand::Fetch(..) if planted!(FetchMissesSql) => Awaits::Nothing,
         // The end of a job can pass its key, its slot or its child to a fetch that is already waiting. Waiting also

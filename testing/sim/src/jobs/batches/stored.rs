@@ -125,7 +125,7 @@ pub(in crate::jobs) fn check_read(call: &Call, outcome: &JobOutcome, stored: &St
             stored.batches.get(&view.row.id) == Some(&view.row)
                 && stored.final_job(&view.row).map(Job::state) == Some(view.final_state)
         }
-        (Command::Job(JobCommand::ListBatches(after, limit)), JobOutcome::Batches(views, _)) => {
+        (Command::Job(JobCommand::ListBatches { after, limit }), JobOutcome::Batches(views, _)) => {
             let older =
                 stored.batches.values().rev().filter(|batch| after.is_none_or(|after| batch.id < after));
             older

@@ -29,7 +29,10 @@ impl Workload {
             14 | 15 => Some(JobCommand::CancelBatch(batch)),
             16 if stored.batches[&batch].cancelled => Some(JobCommand::AwaitCancellation(batch)),
             16 => Some(JobCommand::GetBatch(batch)),
-            17 => Some(JobCommand::ListBatches(self.maybe(500, |_| batch), self.one_of(&[1, 10]))),
+            17 => Some(JobCommand::ListBatches {
+                after: self.maybe(500, |_| batch),
+                limit: self.one_of(&[1, 10]),
+            }),
             18 => {
                 let queue = self.queue();
                 Some(JobCommand::Search(Box::new(Search {

@@ -29,7 +29,7 @@ impl World {
             options.expire_in = Some(Span::seconds(60));
             options.delete_after = Some(Span::seconds(self.random.one_of(&[30, 200])));
         }
-        self.perform(JobCommand::CreateQueue(name.into(), policy, change.into()))
+        self.perform(JobCommand::CreateQueue { queue: name.into(), policy, settings: change.into() })
     }
 
     pub(super) fn send_root(&mut self) -> Verdict {
@@ -73,7 +73,7 @@ impl World {
             (_, JobState::Completed) => JobAction::Delete,
             (_, JobState::Failed) => JobAction::Retry,
             (2..7, _) => return self.redrive(job, QUEUES.into_iter().find(|other| **other != *queue)),
-            (7, _) => return self.perform(JobCommand::Wake(queue, id, Some(NAMES[0].into()))),
+            (7, _) => return self.perform(JobCommand::Wake { queue, job: id, step: Some(NAMES[0].into()) }),
             (8, _) => JobAction::CompleteQueued,
             (9, _) => JobAction::Stop,
             (10, _) => JobAction::Fail,

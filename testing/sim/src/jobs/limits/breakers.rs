@@ -107,7 +107,9 @@ impl<'a> Commit<'a> {
     /// Returns whether its request is a success in a queue, or an operator's change of its breakers.
     fn may_close(&self, queue: &str) -> bool {
         match self.request {
-            Some(JobCommand::CloseBreaker(own, _) | JobCommand::UpdateQueue(own, _)) => **own == *queue,
+            Some(JobCommand::CloseBreaker { queue: own, .. } | JobCommand::UpdateQueue(own, _)) => {
+                **own == *queue
+            }
             Some(JobCommand::Settle(own, settle)) => **own == *queue && settle.action == JobAction::Complete,
             Some(JobCommand::StoreSteps(own, steps)) => {
                 **own == *queue && steps[0].action == StepAction::Store

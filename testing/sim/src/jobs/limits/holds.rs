@@ -43,21 +43,22 @@ impl World {
         let time = until.map(StartTime::At);
         let group = self.random.one_of(&GROUPS);
         let (command, owner) = match (group, self.stored.limit_of(queue)) {
-            _ if self.random.chance(250) => {
-                (JobCommand::HoldLimit(LIMITS[0].into(), group.map(Box::from), time), LIMITS[0])
-            }
+            _ if self.random.chance(250) => (
+                JobCommand::HoldLimit { limit: LIMITS[0].into(), group: group.map(Box::from), until: time },
+                LIMITS[0],
+            ),
             (Some(group), limit) => {
                 let owner = limit.filter(|(_, settings)| settings.per_group).map_or(queue, |(name, _)| name);
-                (JobCommand::HoldGroup(queue.into(), group.into(), time), owner)
+                (JobCommand::HoldGroup { queue: queue.into(), group: group.into(), until: time }, owner)
             }
             (None, Some((name, _))) if self.random.chance(500) => {
-                (JobCommand::HoldLimitOf(queue.into(), time), name)
+                (JobCommand::HoldLimitOf { queue: queue.into(), until: time }, name)
             }
-            (None, _) => (JobCommand::Hold(queue.into(), time), queue),
+            (None, _) => (JobCommand::Hold { queue: queue.into(), until: time }, queue),
         };
         let scope = (owner.into(), group);
         let Some(until) = until else {
-            if matches!(command, JobCommand::HoldGroup(..)) {
+            if matches!(command, JobCommand::HoldGroup { .. }) {
                 for owner in self.stored.limit_of(queue).map(|(name, _)| name).into_iter().chain([queue]) {
                     self.holds.0.remove(&(owner.into(), group));
                 }

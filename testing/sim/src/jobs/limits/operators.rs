@@ -26,7 +26,7 @@ impl World {
             change.options.retry_delay = Some(Span(self.random.one_of(&[0, 1_000])));
             change.options.delete_after = Some(Span::seconds(1));
             let policy = if queue == FIFO { Policy::KeyStrictFifo } else { Policy::Standard };
-            self.perform(JobCommand::CreateQueue(queue.into(), policy, change.into()))?;
+            self.perform(JobCommand::CreateQueue { queue: queue.into(), policy, settings: change.into() })?;
         }
         Ok(())
     }
@@ -108,7 +108,7 @@ impl World {
             11..14 => self.change_job(),
             14 => {
                 let group = self.random.one_of(&GROUPS);
-                self.perform(JobCommand::CloseBreaker(queue.into(), group.map(Box::from)))
+                self.perform(JobCommand::CloseBreaker { queue: queue.into(), group: group.map(Box::from) })
             }
             _ => self.send_jobs(),
         }

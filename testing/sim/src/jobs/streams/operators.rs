@@ -31,7 +31,11 @@ impl World {
             change.options.dead_letter = Some(dead_letter);
             change.options.retry_limit = Some(1);
             change.options.expire_in = Some(Span::seconds(60));
-            self.call(JobCommand::CreateQueue(name.into(), Policy::Standard, change.into()))?;
+            self.call(JobCommand::CreateQueue {
+                queue: name.into(),
+                policy: Policy::Standard,
+                settings: change.into(),
+            })?;
         }
         Ok(())
     }

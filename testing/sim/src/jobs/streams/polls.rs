@@ -121,7 +121,8 @@ impl World {
         let mut viewers: Vec<_> = self.viewers.extract_if(.., |viewer| is_chosen(viewer)).collect();
         if !viewers.is_empty() {
             let jobs = viewers.iter_mut().map(Viewer::follow).collect();
-            let ticket = self.driver.submit(Command::Job(JobCommand::Follow(jobs, Span::seconds(20))));
+            let ticket =
+                self.driver.submit(Command::Job(JobCommand::Follow { jobs, wait: Span::seconds(20) }));
             self.polls.insert(ticket, viewers);
         }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::named::LimitRow;
 use super::parking::aside::held_jobs;
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::limits::{HELD_GROUPS_SHOWN, HOLD_MAX, NAME_BYTES_MAX};
 use crate::job::request::check::{check_span, check_text};
 use crate::job::transaction::Transaction;
@@ -68,7 +68,7 @@ fn end_in(value: &JobValue) -> Timestamp {
 
 impl Transaction<'_> {
     /// Returns the end of a hold after a request, which never shortens it unless it clears it.
-    fn hold_end(&self, old: Option<Timestamp>, until: Option<StartTime>) -> Step<Option<Timestamp>> {
+    fn hold_end(&self, old: Option<Timestamp>, until: Option<StartTime>) -> RuleResult<Option<Timestamp>> {
         let Some(until) = until else { return Ok(None) };
         let (field, length) = match until {
             StartTime::After(delay) => ("delay", delay),
@@ -84,8 +84,9 @@ impl Transaction<'_> {
         queue: &mut JobQueueRow,
         scope: HoldScope<'_>,
         until: Option<StartTime>,
-    ) -> Step<()> {
-        let (limit, reach) = (self.limit_of(queue), &self.core.reach);
+    ) -> RuleResult<()> {
+        let limit = self.limit_of(queue);
+        let reach = &self.core.reach;
         match scope {
             HoldScope::Group(group) => {
                 // Clearing ends every hold that the queue shows.
@@ -118,7 +119,7 @@ impl Transaction<'_> {
         limit: &LimitRow,
         group: Option<&str>,
         until: Option<StartTime>,
-    ) -> Step<Arc<LimitRow>> {
+    ) -> RuleResult<Arc<LimitRow>> {
         let mut row = limit.clone();
         match group {
             Some(group) => row.held_groups += self.hold_group(&Holds(limit.key("")), group, until)?,
@@ -128,7 +129,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the number of holds that it has added. A cleared hold ends now.
-    fn hold_group(&mut self, holds: &Holds, group: &str, until: Option<StartTime>) -> Step<u64> {
+    fn hold_group(&mut self, holds: &Holds, group: &str, until: Option<StartTime>) -> RuleResult<u64> {
         check_text("group_id", Some(group), NAME_BYTES_MAX)?;
         let key = holds.groups().with(group);
         let old = self.get(&key)?.as_ref().map(end_in);
@@ -148,7 +149,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the end of a group's hold in a queue, while it is held.
-    pub(super) fn group_hold(&mut self, queue: &JobQueueRow, group: &str) -> Step<Option<Timestamp>> {
+    pub(super) fn group_hold(&mut self, queue: &JobQueueRow, group: &str) -> RuleResult<Option<Timestamp>> {
         let ends = self
             .each(self.holds_on(queue), |transaction, holds| transaction.get(&holds.groups().with(group)))?;
         Ok(ends
@@ -159,11 +160,11 @@ impl Transaction<'_> {
             .filter(|end| *end > self.now && !planted!(GroupHoldIgnored)))
     }
 
-    pub(in crate::job) fn held_groups_of(&mut self, queue: &JobQueueRow) -> Step<HeldGroups> {
+    pub(in crate::job) fn held_groups_of(&mut self, queue: &JobQueueRow) -> RuleResult<HeldGroups> {
         self.held_groups(self.holds_on(queue))
     }
 
-    pub(super) fn held_groups(&mut self, all: impl IntoIterator<Item = Holds>) -> Step<HeldGroups> {
+    pub(super) fn held_groups(&mut self, all: impl IntoIterator<Item = Holds>) -> RuleResult<HeldGroups> {
         let mut ends = BTreeMap::<Box<str>, Timestamp>::new();
         for prefix in all.into_iter().map(|holds| holds.groups()) {
             for (key, value) in self.scan(Included(&prefix), &prefix.end(), HELD_GROUPS_SHOWN)? {
@@ -180,7 +181,7 @@ impl Transaction<'_> {
         holds: Option<Holds>,
         queues: &[Arc<JobQueueRow>],
         by: Timestamp,
-    ) -> Step<Ended> {
+    ) -> RuleResult<Ended> {
         let Some(holds) = holds else { return Ok(Ended::default()) };
         let most = self.core.step_jobs().div_ceil(queues.len().max(1));
         let due = self.due_entries(&holds.ends(), most, |end| end <= by)?;

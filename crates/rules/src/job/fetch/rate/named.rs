@@ -17,7 +17,7 @@ pub(in crate::job) use self::costs::{check_cost, unknown_limit};
 pub(in crate::job) use self::explain::Rooms;
 use super::NO_GROUP;
 use super::window::Window;
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::id::QueueNumber;
 use crate::job::model::row::is_default;
 use crate::job::transaction::{Job, Tally, Transaction};
@@ -148,8 +148,8 @@ impl Core {
     }
 
     /// Runs one step of [`Task::Limit`], and sets its timer once nothing more is due.
-    pub(crate) fn slide_limit(&mut self, number: LimitNumber, stamp: &Stamp) -> Step<()> {
-        let Some(limit) = self.jobs.limits.values().find(|own| own.number == number).cloned() else {
+    pub(crate) fn slide_limit(&mut self, number: LimitNumber, stamp: &Stamp) -> RuleResult<()> {
+        let Some(limit) = self.jobs.limits.values().find(|limit| limit.number == number).cloned() else {
             return Ok(());
         };
         let queues = self.queues_of(&limit.name);
@@ -190,23 +190,24 @@ impl Transaction<'_> {
     pub(super) fn limit_of(&self, queue: &JobQueueRow) -> Option<Arc<LimitRow>> {
         let stored = self.core.limit_of(queue)?;
         Some(Arc::clone(
-            self.writes.limit.as_ref().filter(|own| own.number == stored.number).unwrap_or(stored),
+            self.writes.limit.as_ref().filter(|limit| limit.number == stored.number).unwrap_or(stored),
         ))
     }
 
-    fn used(&mut self, limit: &LimitRow, group: &str) -> Step<u64> {
+    fn used(&mut self, limit: &LimitRow, group: &str) -> RuleResult<u64> {
         let grouped = if limit.settings.per_group { Ok(0) } else { self.count(&limit.grouped()) };
         Ok(self.count(&limit.key("rate/").with(group))?.saturating_add(grouped?))
     }
 
-    fn limit_room(&mut self, limit: &LimitRow, group: &str) -> Step<u64> {
+    fn limit_room(&mut self, limit: &LimitRow, group: &str) -> RuleResult<u64> {
         Ok(limit.settings.max.saturating_sub(self.used(limit, group)?))
     }
 
     /// Adds the cost of a job, given as it was before its lease, to its limit.
-    pub(super) fn count_cost(&mut self, job: &Job) -> Step<()> {
+    pub(super) fn count_cost(&mut self, job: &Job) -> RuleResult<()> {
         let Some(limit) = self.limit_of(&job.queue) else { return Ok(()) };
-        let (group, cost) = (job.group_or_none(), limit.cost_of(job));
+        let group = job.group_or_none();
+        let cost = limit.cost_of(job);
         if cost == 0 {
             return Ok(());
         }
@@ -225,7 +226,7 @@ impl Transaction<'_> {
         limit: &LimitRow,
         queues: &[Arc<JobQueueRow>],
         most: usize,
-    ) -> Step<Vec<Box<str>>> {
+    ) -> RuleResult<Vec<Box<str>>> {
         let expired = self.expire_starts(&limit.window(), most, planted!(LimitWindowForgotten))?;
         let grouped =
             expired.iter().filter(|starts| &*starts.group != NO_GROUP).map(|starts| starts.count).sum();

@@ -7,7 +7,7 @@ pub(in crate::job) mod aside;
 
 use std::ops::Bound::Included;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{IndexKey, JobIndex, JobKey, JobQueueRow, JobValue};
 
@@ -35,26 +35,27 @@ impl Job {
     fn parking_mark(&self) -> Option<JobKey> {
         let group =
             self.row.group.as_ref().filter(|_| self.queue.may_have_parked_lanes() && !self.is_fifo())?;
-        let (queue, lane) = (self.queue.queue, self.lane()?);
+        let queue = self.queue.queue;
+        let lane = self.lane()?;
         let lane = lane.after(&JobKey::new(queue, "lane", "")).strip_suffix(JobKey::SEPARATOR)?;
         Some(JobKey::named(queue, "parked", &group.id).with(lane))
     }
 }
 
 impl Transaction<'_> {
-    fn marks(&mut self, queue: &JobQueueRow, group: &str) -> Step<Vec<(JobKey, JobValue)>> {
+    fn marks(&mut self, queue: &JobQueueRow, group: &str) -> RuleResult<Vec<(JobKey, JobValue)>> {
         let prefix = JobKey::named(queue.queue, "parked", group);
         self.scan(Included(&prefix), &prefix.end(), LANES_MAX)
     }
 
     /// Reads all the marks of the job's group, so that parking its lane needs no second read.
-    pub(crate) fn is_parked(&mut self, job: &Job) -> Step<bool> {
+    pub(crate) fn is_parked(&mut self, job: &Job) -> RuleResult<bool> {
         let Some((mark, group)) = job.parking_mark().zip(job.row.group.as_ref()) else { return Ok(false) };
         Ok(self.marks(&job.queue, &group.id)?.iter().any(|(key, _)| *key == mark))
     }
 
     /// Returns whether it has parked a lane that was not parked before.
-    pub(super) fn park(&mut self, job: &Job, group: &str) -> Step<bool> {
+    pub(super) fn park(&mut self, job: &Job, group: &str) -> RuleResult<bool> {
         let Some(mark) = job.parking_mark().filter(|_| !job.queue.is_unparking) else { return Ok(false) };
         let marks = self.marks(&job.queue, group)?;
         if marks.len() >= LANES_MAX {
@@ -66,7 +67,7 @@ impl Transaction<'_> {
         Ok(is_new)
     }
 
-    fn unpark(&mut self, queue: &JobQueueRow, marks: Vec<(JobKey, JobValue)>) -> Step<usize> {
+    fn unpark(&mut self, queue: &JobQueueRow, marks: Vec<(JobKey, JobValue)>) -> RuleResult<usize> {
         let unpark = |transaction: &mut Self, (mark, _)| {
             let turn = queue.fair.then(|| transaction.last_turn());
             transaction
@@ -78,20 +79,20 @@ impl Transaction<'_> {
         Ok(self.each(marks, unpark)?.len())
     }
 
-    pub(super) fn unpark_group(&mut self, queue: &JobQueueRow, group: &str) -> Step<usize> {
+    pub(super) fn unpark_group(&mut self, queue: &JobQueueRow, group: &str) -> RuleResult<usize> {
         let marks = self.marks(queue, group)?;
         self.unpark(queue, marks)
     }
 
     /// Unparks up to `most` lanes of any groups, and returns their number.
-    pub(crate) fn unpark_any(&mut self, queue: &JobQueueRow, most: usize) -> Step<usize> {
+    pub(crate) fn unpark_any(&mut self, queue: &JobQueueRow, most: usize) -> RuleResult<usize> {
         let most = if queue.may_have_parked_lanes() { most } else { 0 };
         let marks = self.scan(Included(&queue.parked()), &queue.parked().end(), most)?;
         self.unpark(queue, marks)
     }
 
     /// Returns a parked group if the ready index is empty.
-    pub(super) fn group_if_all_parked(&mut self, queue: &JobQueueRow) -> Step<Option<Box<str>>> {
+    pub(super) fn group_if_all_parked(&mut self, queue: &JobQueueRow) -> RuleResult<Option<Box<str>>> {
         let ready = IndexKey::start(queue.queue, JobIndex::Ready);
         let mark = self.first(Included(&queue.parked()), &queue.parked().end(), 1);
         let is_empty = self.first(Included(&ready), &ready.end(), 1)?.is_none();

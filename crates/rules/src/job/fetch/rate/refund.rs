@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::named::LimitNumber;
 use super::window::Window;
 use super::{NO_GROUP, Scope};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::model::row::is_default;
 use crate::job::transaction::{Job, Tally, Transaction};
 use crate::time::Timestamp;
@@ -48,7 +48,7 @@ impl Transaction<'_> {
     }
 
     /// Backdates the start of an active job, so that the task of each limit frees its room and wakes the fetches.
-    pub(in crate::job) fn refund_start(&mut self, job: &Job) -> Step<()> {
+    pub(in crate::job) fn refund_start(&mut self, job: &Job) -> RuleResult<()> {
         let Some(counted) = job.row.counted.as_deref() else { return Ok(()) };
         // A job with steps goes on as a resume. A limit that skips those keeps this start in its place.
         let will_resume = job.row.has_progress();
@@ -61,7 +61,7 @@ impl Transaction<'_> {
             }
         }
         if let Some(named) = counted.named
-            && let Some(limit) = self.core.jobs.limits.values().find(|own| own.number == named.limit)
+            && let Some(limit) = self.core.jobs.limits.values().find(|limit| limit.number == named.limit)
             && (limit.settings.count_resumes || !will_resume)
         {
             self.backdate(&limit.window(), named.at, job.group_or_none(), named.cost)?;
@@ -70,7 +70,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    fn backdate(&mut self, window: &Window, at: Timestamp, group: &str, cost: u64) -> Step<()> {
+    fn backdate(&mut self, window: &Window, at: Timestamp, group: &str, cost: u64) -> RuleResult<()> {
         let entry = window.starts.timed(at).with(group);
         // The start may have left the window.
         let cost = self.count(&entry)?.min(cost);

@@ -3,7 +3,7 @@
 use std::ops::Bound::Included;
 use std::time::Duration;
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::transaction::Transaction;
 use crate::job::transaction::range_cache::RangeKey as _;
 use crate::job::{JobKey, JobValue, Span};
@@ -47,25 +47,26 @@ impl Timed {
 }
 
 impl Transaction<'_> {
-    pub(super) fn add_count(&mut self, key: JobKey, amount: u64) -> Step<()> {
+    pub(super) fn add_count(&mut self, key: JobKey, amount: u64) -> RuleResult<()> {
         let count = self.count(&key)?.saturating_add(amount);
         self.put(key, Some(JobValue::Count(count)));
         Ok(())
     }
 
-    pub(super) fn subtract_count(&mut self, key: JobKey, amount: u64) -> Step<()> {
+    pub(super) fn subtract_count(&mut self, key: JobKey, amount: u64) -> RuleResult<()> {
         let left = self.count(&key)?.saturating_sub(amount);
         self.put(key, (left > 0).then_some(JobValue::Count(left)));
         Ok(())
     }
 
     /// Counts a start whose cost is above zero. Returns when it leaves the window.
-    pub(super) fn add_start(&mut self, window: &Window, group: &str, cost: u64) -> Step<Timestamp> {
+    pub(super) fn add_start(&mut self, window: &Window, group: &str, cost: u64) -> RuleResult<Timestamp> {
         let per = window.per.unwrap_or_default();
         let at = window.time_of_start(self.now);
         // Reading past the last start caches the absence of later ones. A lookup alone could miss on every attempt,
         // because its key moves with the time.
-        let (now, end) = (window.starts.timed(at), window.starts.end());
+        let now = window.starts.timed(at);
+        let end = window.starts.end();
         self.each([&now, &now.end()], |transaction, from| transaction.first(Included(from), &end, 1))?;
         self.add_count(now.with(group), cost)?;
         self.add_count(window.totals.with(group), cost)?;
@@ -78,8 +79,9 @@ impl Transaction<'_> {
         prefix: &JobKey,
         most: usize,
         is_due: impl Fn(Timestamp) -> bool,
-    ) -> Step<Vec<Timed>> {
-        let (mut from, mut due) = (prefix.clone(), Vec::new());
+    ) -> RuleResult<Vec<Timed>> {
+        let mut from = prefix.clone();
+        let mut due = Vec::new();
         while due.len() < most
             && let Some(entry) = self.first(Included(&from), &prefix.end(), most + 1)?
             && let entry = Timed::parse(prefix, entry)
@@ -91,14 +93,20 @@ impl Transaction<'_> {
         Ok(due)
     }
 
-    pub(super) fn first_time(&mut self, prefix: &JobKey) -> Step<Option<Timestamp>> {
+    pub(super) fn first_time(&mut self, prefix: &JobKey) -> RuleResult<Option<Timestamp>> {
         Ok(self.first(Included(prefix), &prefix.end(), 1)?.map(|entry| Timed::parse(prefix, entry).at))
     }
 
     /// Subtracts up to `most` entries of starts that have left the window, and returns them. Only a planted fault
     /// `forgets` those before a restart.
-    pub(super) fn expire_starts(&mut self, window: &Window, most: usize, forgets: bool) -> Step<Vec<Timed>> {
-        let (now, resumed_at) = (self.now, self.core.jobs.resumed_at);
+    pub(super) fn expire_starts(
+        &mut self,
+        window: &Window,
+        most: usize,
+        forgets: bool,
+    ) -> RuleResult<Vec<Timed>> {
+        let now = self.now;
+        let resumed_at = self.core.jobs.resumed_at;
         // A start lies in the future only after the clock was reset.
         let expired = self.due_entries(&window.starts, most, |at| {
             window.per.is_none_or(|per| at.plus(per.duration()) <= now)
@@ -113,7 +121,7 @@ impl Transaction<'_> {
     }
 
     /// Returns when the oldest start leaves the window.
-    pub(super) fn next_expiry(&mut self, window: &Window) -> Step<Option<Timestamp>> {
+    pub(super) fn next_expiry(&mut self, window: &Window) -> RuleResult<Option<Timestamp>> {
         let Some(per) = window.per else { return Ok(None) };
         Ok(self.first_time(&window.starts)?.map(|at| at.plus(per.duration())))
     }

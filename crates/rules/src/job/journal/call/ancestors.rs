@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::CallPhase;
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::Sequence;
 use crate::job::Policy;
 use crate::job::transaction::{Job, Transaction};
@@ -32,7 +32,7 @@ impl Job {
 
 impl Transaction<'_> {
     /// Returns why `parent` cannot await one of `children`. It checks the nearest waiting jobs first.
-    pub(super) fn deadlock(&mut self, parent: &Job, children: &[Job]) -> Step<Option<String>> {
+    pub(super) fn deadlock(&mut self, parent: &Job, children: &[Job]) -> RuleResult<Option<String>> {
         let mut seen = BTreeSet::new();
         let mut level = vec![parent.clone()];
         for _ in 0..=CALLS_CHECKED {
@@ -58,7 +58,11 @@ impl Transaction<'_> {
     }
 
     /// The creator of the first job always comes first, so that the bound never cuts off a job's own ancestors.
-    fn new_calls_awaiting(&mut self, jobs: &[Job], seen: &mut BTreeSet<Sequence>) -> Step<Vec<Sequence>> {
+    fn new_calls_awaiting(
+        &mut self,
+        jobs: &[Job],
+        seen: &mut BTreeSet<Sequence>,
+    ) -> RuleResult<Vec<Sequence>> {
         let mut calls = Vec::new();
         self.each(jobs.iter().enumerate(), |transaction, (index, job)| {
             let room = CALLS_CHECKED.saturating_sub(seen.len());
@@ -70,7 +74,7 @@ impl Transaction<'_> {
         Ok(calls)
     }
 
-    fn waiting_parent(&mut self, call: Sequence) -> Step<Option<Job>> {
+    fn waiting_parent(&mut self, call: Sequence) -> RuleResult<Option<Job>> {
         let call = self.stored_call(call)?;
         call.filter(|call| call.phase == CallPhase::Open).map_or(Ok(None), |call| self.parent_of(&call))
     }

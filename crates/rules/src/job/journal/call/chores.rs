@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::list::Found;
 use super::outcomes::positions_in;
 use super::{CallPhase, CallRow, ChildRow, ChildState, numbers_after, outcome_key};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::id::{QueueNumber, Sequence};
 use crate::job::due::DAMAGED;
 use crate::job::transaction::{Job, Transaction};
@@ -44,7 +44,7 @@ impl Core {
     }
 
     /// Runs one step of [`Task::Chores`]. The due chores share it, so that a long one holds up no other.
-    pub(crate) fn run_chores(&mut self, stamp: &Stamp) -> Step<()> {
+    pub(crate) fn run_chores(&mut self, stamp: &Stamp) -> RuleResult<()> {
         let (has_worked, next) = self.maintain(stamp, |transaction| {
             let (due, next) = transaction.due_chores()?;
             let share = transaction.core.step_jobs() / due.len().max(1);
@@ -110,8 +110,9 @@ impl Transaction<'_> {
     }
 
     /// Returns the first due chores, and the time of the next if that is not due.
-    fn due_chores(&mut self) -> Step<(Vec<Chore>, Option<Timestamp>)> {
-        let (prefix, most) = (chores(), self.core.step_jobs());
+    fn due_chores(&mut self) -> RuleResult<(Vec<Chore>, Option<Timestamp>)> {
+        let prefix = chores();
+        let most = self.core.step_jobs();
         let mut due = Vec::new();
         // Cancellations and wait lists need space, which deletions free.
         let mut last = self.core.space_exhausted.then(|| prefix.timed(Timestamp::ZERO).end());
@@ -131,13 +132,14 @@ impl Transaction<'_> {
         Ok((due, None))
     }
 
-    fn hand_out(&mut self, list: Sequence, outcome: &ChildRow, most: usize) -> Step<()> {
+    fn hand_out(&mut self, list: Sequence, outcome: &ChildRow, most: usize) -> RuleResult<()> {
         let prefix = positions_in(list);
         let page = self.scan(Included(&prefix), &prefix.end(), most + 1)?;
         let done = self.each_that_fits(page.iter().take(most), |transaction, (key, _)| {
             transaction.put(key.clone(), None);
             let Some((id, index)) = numbers_after(key, &prefix) else { return Ok(()) };
-            let (id, index) = (Sequence(id), index as u32);
+            let id = Sequence(id);
+            let index = index as u32;
             if outcome.state != ChildState::Deleted {
                 return transaction.replace_pending(id, index, outcome.clone());
             }
@@ -153,7 +155,7 @@ impl Transaction<'_> {
     }
 
     /// Only the chore of a wait list has a value that matters. Its positions then fail, or they would wait for ever.
-    fn continue_damaged(&mut self, subject: Sequence, most: usize) -> Step<()> {
+    fn continue_damaged(&mut self, subject: Sequence, most: usize) -> RuleResult<()> {
         if self.stored_call(subject)?.is_some() {
             return self.continue_call(subject, most);
         }
@@ -169,7 +171,7 @@ impl Transaction<'_> {
     }
 
     /// A timeout needs nothing more than the write of its call.
-    fn continue_call(&mut self, id: Sequence, most: usize) -> Step<()> {
+    fn continue_call(&mut self, id: Sequence, most: usize) -> RuleResult<()> {
         let Some(call) = self.stored_call(id)? else { return Ok(()) };
         let pass_from = call.pass_from.map_or(Ok(None), |from| self.pass_children(&call, from, most))?;
         let stored = call.progress.stored;
@@ -188,7 +190,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the position at which the pass continues.
-    fn pass_children(&mut self, call: &CallRow, from: u32, most: usize) -> Step<Option<u32>> {
+    fn pass_children(&mut self, call: &CallRow, from: u32, most: usize) -> RuleResult<Option<u32>> {
         let id = call.progress.id;
         let Found { outcomes: pending, next, has_damage } =
             self.find_outcomes(call, from, &[ChildState::Pending], most, most)?;
@@ -211,7 +213,7 @@ impl Transaction<'_> {
 
     /// Returns whether a call created a job, no sender needs it, and all calls that await it are cancelled. A debounced
     /// job may have another sender's payload.
-    fn is_unwanted(&mut self, job: &Job) -> Step<bool> {
+    fn is_unwanted(&mut self, job: &Job) -> RuleResult<bool> {
         let caller = job.row.waiting_caller().filter(|caller| !caller.is_shared && !job.row.debounced);
         let Some(caller) = caller else { return Ok(false) };
         if self.stored_call(caller.call)?.is_none_or(|call| call.phase != CallPhase::Cancelled) {
@@ -233,7 +235,7 @@ impl Transaction<'_> {
         &mut self,
         queue: QueueNumber,
         page: &[(JobKey, JobValue)],
-    ) -> Step<()> {
+    ) -> RuleResult<()> {
         let [called, awaited] = ["called", "awaited"].map(|kind| JobKey::new(queue, kind, ""));
         let removed = self.each(page, |transaction, (key, value)| {
             if let JobValue::Step(step) = value

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{CallRow, ChildRow, ChildState};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::{MessageId, QueueNumber};
 use crate::job::limits::{CALL_DEPTH_MAX, JOBS_MAX, OUTCOMES_EXAMINED_MAX, OUTPUT_BYTES_MAX};
 use crate::job::request::check::check_count;
@@ -61,7 +61,7 @@ pub struct CallLink {
 }
 
 impl Transaction<'_> {
-    pub(in crate::job) fn list_children(&mut self, name: &str, query: &ChildQuery) -> Step<JobOutcome> {
+    pub(in crate::job) fn list_children(&mut self, name: &str, query: &ChildQuery) -> RuleResult<JobOutcome> {
         check_count("page_size", query.limit)?;
         let Some(job) = self.load_id(self.core.job_queue(name)?, query.id)? else {
             return Ok(JobOutcome::Children(None));
@@ -69,7 +69,7 @@ impl Transaction<'_> {
         self.inspect(&job, |transaction| transaction.child_page(&job, query)).map(JobOutcome::Children)
     }
 
-    fn child_page(&mut self, job: &Job, query: &ChildQuery) -> Step<Option<ChildPage>> {
+    fn child_page(&mut self, job: &Job, query: &ChildQuery) -> RuleResult<Option<ChildPage>> {
         let step = self.step_of(job, query.number)?;
         self.check_no_damage(job)?;
         let id = step.and_then(|step| Some(step.row.call.as_ref()?.id));
@@ -92,12 +92,14 @@ impl Transaction<'_> {
         states: &[ChildState],
         limit: usize,
         examined_max: usize,
-    ) -> Step<Found> {
+    ) -> RuleResult<Found> {
         let candidate = |from: u32| match states {
             [] => (from < call.progress.stored).then_some(from),
             _ => states.iter().filter_map(|state| call.next_candidate(from, *state)).min(),
         };
-        let (mut found, mut bytes, mut next) = (Vec::new(), 0, candidate(from));
+        let mut found = Vec::new();
+        let mut bytes = 0;
+        let mut next = candidate(from);
         let mut has_damage = false;
         for left in (1..=examined_max).rev() {
             let Some(index) = next else { break };
@@ -118,7 +120,7 @@ impl Transaction<'_> {
     }
 
     /// Follows the first pending child of each call for which a job and its descendants are suspended.
-    pub(crate) fn path_to_holder(&mut self, mut job: Job) -> Step<Vec<CallLink>> {
+    pub(crate) fn path_to_holder(&mut self, mut job: Job) -> RuleResult<Vec<CallLink>> {
         let mut path: Vec<CallLink> = Vec::new();
         while path.len() < CALL_DEPTH_MAX as usize
             && (path.is_empty() || !self.is_full())
@@ -138,7 +140,7 @@ impl Transaction<'_> {
     }
 
     /// Returns a pending call of a suspended job. A suspension names only the step with the first deadline.
-    fn awaited_call(&mut self, job: &Job) -> Step<Option<(Box<str>, Arc<CallRow>)>> {
+    fn awaited_call(&mut self, job: &Job) -> RuleResult<Option<(Box<str>, Arc<CallRow>)>> {
         let Some(suspension) = job.row.suspension(&job.delivery) else { return Ok(None) };
         for step in self.call_steps(job)?.iter().filter(|step| step.row.is_pending()) {
             let Some(call) = &step.row.call else { continue };
@@ -154,7 +156,7 @@ impl Transaction<'_> {
         Ok(None)
     }
 
-    fn first_pending_child(&mut self, call: &CallRow) -> Step<Option<Job>> {
+    fn first_pending_child(&mut self, call: &CallRow) -> RuleResult<Option<Job>> {
         let mut from = 0;
         loop {
             let Found { outcomes: mut found, next, .. } =
@@ -168,7 +170,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the job of a pending outcome. An existing one may have been replaced since the outcome named it.
-    pub(super) fn awaited_job(&mut self, outcome: &ChildRow) -> Step<Option<Job>> {
+    pub(super) fn awaited_job(&mut self, outcome: &ChildRow) -> RuleResult<Option<Job>> {
         let Some(list) = outcome.wait_list else { return self.load_named(&outcome.queue, outcome.id) };
         let Some(awaited) = self.first_ref(&JobKey::numbered(QueueNumber::NONE, "awaited", list))? else {
             return Ok(None);

@@ -7,7 +7,7 @@ use std::ops::Bound::Included;
 use std::sync::Arc;
 
 use super::{ChildRow, ChildState, numbers_after, outcome_key, outcomes_of};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::settle::end::End;
 use crate::job::transaction::{Job, Transaction};
@@ -36,7 +36,12 @@ impl Job {
 
 impl Transaction<'_> {
     /// Returns the outcome at a position that has one, unless it is damaged. A miss reads `ahead` positions.
-    pub(super) fn outcome(&mut self, id: Sequence, index: u32, ahead: usize) -> Step<Option<Arc<ChildRow>>> {
+    pub(super) fn outcome(
+        &mut self,
+        id: Sequence,
+        index: u32,
+        ahead: usize,
+    ) -> RuleResult<Option<Arc<ChildRow>>> {
         let key = outcome_key(id, index);
         let found = self.first(Included(&key), &outcomes_of(id).end(), ahead)?;
         let found = found.filter(|(found, _)| *found == key);
@@ -49,7 +54,7 @@ impl Transaction<'_> {
         index: u32,
         old: Option<&ChildRow>,
         mut new: ChildRow,
-    ) -> Step<()> {
+    ) -> RuleResult<()> {
         if let Some(call) = self.edit_call(id)?.filter(|call| old.is_none() || index < call.progress.stored) {
             call.recount(index, old, &mut new);
             let parent = call.parent;
@@ -64,7 +69,7 @@ impl Transaction<'_> {
     }
 
     /// Replaces a pending outcome. All of those count alike, so it needs no read.
-    pub(super) fn replace_pending(&mut self, id: Sequence, index: u32, new: ChildRow) -> Step<()> {
+    pub(super) fn replace_pending(&mut self, id: Sequence, index: u32, new: ChildRow) -> RuleResult<()> {
         self.put_outcome(id, index, Some(&ChildRow::default()), new)
     }
 
@@ -94,7 +99,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the outcome of a job that finished earlier.
-    pub(super) fn stored_outcome(&mut self, job: &Job) -> Step<ChildRow> {
+    pub(super) fn stored_outcome(&mut self, job: &Job) -> RuleResult<ChildRow> {
         let state = match job.state() {
             JobState::Completed => ChildState::Completed,
             JobState::Failed => ChildState::Failed,
@@ -109,7 +114,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the pending outcome of a call's own child, and lets the deletion of its queue find the call.
-    pub(super) fn await_own(&mut self, id: Sequence, child: &Job) -> Step<ChildRow> {
+    pub(super) fn await_own(&mut self, id: Sequence, child: &Job) -> RuleResult<ChildRow> {
         let queue = child.queue.queue;
         if self.edit_call(id)?.is_some_and(|call| call.queues.insert(queue)) {
             self.put(JobKey::ordered(queue, "called", id), Some(JobValue::Count(1)));
@@ -118,7 +123,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the outcome of a job that a call did not create, and joins its wait list if that is pending.
-    pub(super) fn await_existing(&mut self, id: Sequence, index: u32, job: &Job) -> Step<ChildRow> {
+    pub(super) fn await_existing(&mut self, id: Sequence, index: u32, job: &Job) -> RuleResult<ChildRow> {
         if job.state() > JobState::Active {
             return Ok(ChildRow { existing: true, ..self.stored_outcome(job)? });
         }
@@ -130,7 +135,7 @@ impl Transaction<'_> {
         Ok(self.join_wait_list(list, id, index, job))
     }
 
-    fn add_wait_list(&mut self, job: &Job, list: Sequence) -> Step<()> {
+    fn add_wait_list(&mut self, job: &Job, list: Sequence) -> RuleResult<()> {
         let mut next = job.clone();
         next.edit().wait_lists.push(list);
         self.replace(job, &next)
@@ -142,7 +147,7 @@ impl Transaction<'_> {
     }
 
     /// Returns up to `most` of the calls in a job's wait lists.
-    pub(super) fn sharers(&mut self, job: &Job, most: usize) -> Step<Vec<Sequence>> {
+    pub(super) fn sharers(&mut self, job: &Job, most: usize) -> RuleResult<Vec<Sequence>> {
         let mut calls = Vec::new();
         for list in &job.row.wait_lists {
             let prefix = positions_in(*list);
@@ -159,7 +164,7 @@ impl Transaction<'_> {
     }
 
     /// Passes an end on to the calls that await a job. `job` is as it was before.
-    pub(in crate::job) fn answer_callers(&mut self, job: &Job, end: End<'_>) -> Step<()> {
+    pub(in crate::job) fn answer_callers(&mut self, job: &Job, end: End<'_>) -> RuleResult<()> {
         let (state, output) = match end {
             End::Replaced(other, _) => return self.pass_callers_to(job, other.id),
             _ if !job.is_awaited() => return Ok(()),
@@ -181,7 +186,7 @@ impl Transaction<'_> {
     }
 
     /// The other job may not be stored yet, so [`Self::follow_replacements`] gives it the wait lists.
-    fn pass_callers_to(&mut self, job: &Job, other: JobId) -> Step<()> {
+    fn pass_callers_to(&mut self, job: &Job, other: JobId) -> RuleResult<()> {
         let mut lists = job.row.wait_lists.clone();
         if let Some(caller) = job.row.waiting_caller() {
             let list = lists.pop().unwrap_or_else(|| self.allocate_sequence());
@@ -199,7 +204,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    pub(super) fn follow_replacements(&mut self) -> Step<()> {
+    pub(super) fn follow_replacements(&mut self) -> RuleResult<()> {
         let replacements = std::mem::take(&mut self.writes.replacements);
         let followed = self.each(replacements, |transaction, (list, queue, id)| {
             let outcome = match transaction.load_stored(&queue, id)? {
@@ -214,7 +219,7 @@ impl Transaction<'_> {
     }
 
     /// Points the call that awaits a redriven job at its heir.
-    pub(in crate::job) fn follow_heir(&mut self, heir: &Job) -> Step<()> {
+    pub(in crate::job) fn follow_heir(&mut self, heir: &Job) -> RuleResult<()> {
         let Some(caller) = heir.row.waiting_caller() else { return Ok(()) };
         let outcome = self.await_own(caller.call, heir)?;
         self.replace_pending(caller.call, caller.index, outcome)

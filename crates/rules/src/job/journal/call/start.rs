@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::{CallPhase, CallProgress, CallRow, Caller, ChildRow, ChildState};
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::id::{LeaseGeneration, Sequence};
 use crate::job::journal::index::Wanted;
 use crate::job::journal::store::refusal;
@@ -80,7 +80,8 @@ impl NewCall {
     }
 
     fn limit_passed(&self, parent: &Job, stored: Option<&CallProgress>) -> Option<String> {
-        let (total, depth) = (self.total, parent.depth() + 1);
+        let total = self.total;
+        let depth = parent.depth() + 1;
         if total > CALL_CHILDREN_MAX {
             Some(format!("it has {total} children, limit {CALL_CHILDREN_MAX}"))
         } else if depth > CALL_DEPTH_MAX {
@@ -93,7 +94,7 @@ impl NewCall {
 }
 
 impl Transaction<'_> {
-    pub(in crate::job) fn call(&mut self, name: &str, new: &NewCall) -> Step<JobOutcome> {
+    pub(in crate::job) fn call(&mut self, name: &str, new: &NewCall) -> RuleResult<JobOutcome> {
         let queue = self.core.job_queue(name)?;
         new.check()?;
         let target = JobTarget { id: new.id, generation: Some(new.generation), ..JobTarget::default() };
@@ -106,7 +107,7 @@ impl Transaction<'_> {
         })))
     }
 
-    fn store_call(&mut self, parent: &Job, new: &NewCall) -> Step<OrRefusal<StepStored>> {
+    fn store_call(&mut self, parent: &Job, new: &NewCall) -> RuleResult<OrRefusal<StepStored>> {
         let wanted = [Some(Wanted::Occurrence(StepKind::Call, new.occurrence))];
         let mut steps = self.candidate_steps(parent, &new.name, &wanted)?.into_iter();
         self.check_no_damage(parent)?;
@@ -147,7 +148,7 @@ impl Transaction<'_> {
         parent: &Job,
         new: &NewCall,
         old: Option<&StepView>,
-    ) -> Step<OrRefusal<StepView>> {
+    ) -> RuleResult<OrRefusal<StepView>> {
         let earlier = old.and_then(|step| step.row.call.as_ref());
         let mut call = match earlier.map_or(Ok(None), |call| self.stored_call(call.id))? {
             Some(call) => Arc::unwrap_or_clone(call),
@@ -194,7 +195,12 @@ impl Transaction<'_> {
         self.replace(parent, &next).map(|()| Ok(step))
     }
 
-    fn start_children(&mut self, parent: &Job, new: &NewCall, call: &CallProgress) -> Step<OrRefusal<()>> {
+    fn start_children(
+        &mut self,
+        parent: &Job,
+        new: &NewCall,
+        call: &CallProgress,
+    ) -> RuleResult<OrRefusal<()>> {
         check_range("offset", new.offset, 0, call.started)?;
         let first = if planted!(ChildCreatedTwice) { new.offset } else { call.started };
         let children = (new.offset..).zip(&new.jobs).filter(|(index, _)| *index >= first);
@@ -250,7 +256,7 @@ impl Transaction<'_> {
         caller: &Caller,
         queue: &str,
         new: &NewJob,
-    ) -> Step<OrRefusal<Start>> {
+    ) -> RuleResult<OrRefusal<Start>> {
         let queue = self.core.job_queue(queue)?;
         self.core.check_new_job(queue, new)?;
         let mut new = Cow::Borrowed(new);
@@ -285,14 +291,14 @@ impl Transaction<'_> {
         self.start_own(caller, child).map(Ok)
     }
 
-    fn start_own(&mut self, caller: &Caller, child: Job) -> Step<Start> {
+    fn start_own(&mut self, caller: &Caller, child: Job) -> RuleResult<Start> {
         let outcome = self.await_own(caller.call, &child)?;
         let may_wait = child.may_wait_for_key() || child.row.has_calls();
         Ok(Start { outcome, suspect: may_wait.then_some(child) })
     }
 
     /// Deletes the job with a new child's ID if an earlier call has left it cancelled or failed, so that a tree can start over.
-    fn free_id_of(&mut self, child: &Job) -> Step<bool> {
+    fn free_id_of(&mut self, child: &Job) -> RuleResult<bool> {
         let other = self.load_stored(&child.queue, child.row.id)?;
         let Some(other) = other.filter(|other| {
             matches!(other.state(), JobState::Cancelled | JobState::Failed)
@@ -314,7 +320,7 @@ impl Transaction<'_> {
         call: &NewCall,
         caller: &Caller,
         refusal: Refusal,
-    ) -> Step<bool> {
+    ) -> RuleResult<bool> {
         if child.row.key.is_some()
             || !matches!(refusal.reason, RefusalReason::Policy | RefusalReason::Throttled)
         {
@@ -325,12 +331,12 @@ impl Transaction<'_> {
         }
         let other = self.load_stored(&child.queue, refusal.existing)?;
         Ok(other.is_some_and(|other| {
-            other.row.called_by().is_some_and(|own| own.id == caller.id && own.queue == caller.queue)
+            other.row.called_by().is_some_and(|parent| parent.id == caller.id && parent.queue == caller.queue)
         }))
     }
 
     /// Awaits the job that has taken a child's place.
-    fn await_instead(&mut self, caller: &Caller, queue: &Arc<JobQueueRow>, id: JobId) -> Step<Start> {
+    fn await_instead(&mut self, caller: &Caller, queue: &Arc<JobQueueRow>, id: JobId) -> RuleResult<Start> {
         let Some(job) = self.load_stored(queue, id)? else {
             let queue = self.core.name_of(queue.queue);
             let gone = ChildRow { queue, id, existing: true, started_at: self.now, ..ChildRow::default() };
@@ -343,7 +349,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the next outcome at a position of a reopened call, or `None` if the child has to be sent again.
-    fn restart_child(&mut self, caller: &Caller, old: &ChildRow) -> Step<Option<Start>> {
+    fn restart_child(&mut self, caller: &Caller, old: &ChildRow) -> RuleResult<Option<Start>> {
         let has_completed = old.state == ChildState::Completed;
         if old.state == ChildState::Pending {
             // While the call was not open, the child may have begun to wait for its parent.
@@ -366,7 +372,7 @@ impl Transaction<'_> {
             _ => None,
         };
         let mut awaited = job.clone();
-        let is_shared = action.is_none() && job.row.called_by().is_some_and(|own| own.is_shared);
+        let is_shared = action.is_none() && job.row.called_by().is_some_and(|parent| parent.is_shared);
         awaited.edit().caller = Some(Box::new(Caller { is_shared, ..caller.clone() }));
         let save = |transaction: &mut Self, awaited: &Job| match action {
             Some(action) => transaction.transition(awaited, action, None).map(drop),
@@ -387,7 +393,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the job of an outcome, or the one that continues it after redrives.
-    fn latest_child(&mut self, id: Sequence, index: u32, outcome: &ChildRow) -> Step<Option<Job>> {
+    fn latest_child(&mut self, id: Sequence, index: u32, outcome: &ChildRow) -> RuleResult<Option<Job>> {
         let is_same = |job: &Job| outcome.existing || job.row.is_child_at(id, index);
         let named = SentAs { queue: outcome.queue.clone(), id: outcome.id };
         let job = match self.load_named(&outcome.queue, outcome.id)?.filter(is_same) {

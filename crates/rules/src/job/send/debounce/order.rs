@@ -3,7 +3,7 @@
 //! A job is *behind* while an earlier one is unfinished, and cannot start. The earlier one gives way instead of running
 //! again, unless it has stored steps. A FIFO queue orders its jobs by itself, and runs each.
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobId, JobKey, JobState, JobWhy, Policy, Refusal, RefusalReason};
 use crate::planted;
@@ -38,7 +38,7 @@ impl Job {
 
 impl Transaction<'_> {
     /// Cancels the earlier jobs of a new one's key that wait to start over.
-    pub(in crate::job) fn supersede_earlier(&mut self, new: &Job) -> Step<()> {
+    pub(in crate::job) fn supersede_earlier(&mut self, new: &Job) -> RuleResult<()> {
         for earlier in self.refs(&new.debounces(UNFINISHED), None, SUPERSEDED_MAX)? {
             let Some(job) = self.load(&new.queue, earlier)? else { continue };
             if job.state().is_queued() && !job.row.has_progress() && !self.has_expired(&job) {
@@ -49,13 +49,13 @@ impl Transaction<'_> {
     }
 
     /// Returns whether a job that is about to be queued has to wait for an earlier one.
-    pub(in crate::job) fn is_behind(&mut self, job: &Job) -> Step<bool> {
+    pub(in crate::job) fn is_behind(&mut self, job: &Job) -> RuleResult<bool> {
         Ok(job.keeps_debounce_order()
             && self.first_debounced(job)?.is_some_and(|first| first.delivery.entered < job.delivery.entered))
     }
 
     /// Lets the next job start, once `ended` has been saved as finished or deleted.
-    pub(in crate::job) fn release_next_debounced(&mut self, ended: &Job) -> Step<()> {
+    pub(in crate::job) fn release_next_debounced(&mut self, ended: &Job) -> RuleResult<()> {
         if !ended.row.debounced || ended.state() > JobState::Active {
             return Ok(());
         }
@@ -66,19 +66,19 @@ impl Transaction<'_> {
     }
 
     /// Returns the job to which this one gives way instead of starting over.
-    pub(in crate::job) fn superseding(&mut self, job: &Job) -> Step<Option<JobId>> {
+    pub(in crate::job) fn superseding(&mut self, job: &Job) -> RuleResult<Option<JobId>> {
         if job.row.has_progress() { Ok(None) } else { self.later_debounced(job, UNFINISHED) }
     }
 
     /// Returns the conflict of a finished job whose payload would run after a newer one.
-    pub(in crate::job) fn debounce_conflict(&mut self, job: &Job) -> Step<Option<Refusal>> {
+    pub(in crate::job) fn debounce_conflict(&mut self, job: &Job) -> RuleResult<Option<Refusal>> {
         let later =
             self.each([UNFINISHED, FINISHED], |transaction, kind| transaction.later_debounced(job, kind))?;
         let existing = later.into_iter().flatten().next();
         Ok(existing.map(|existing| Refusal { reason: RefusalReason::Debounced, existing }))
     }
 
-    pub(in crate::job) fn why_behind(&mut self, job: &Job) -> Step<JobWhy> {
+    pub(in crate::job) fn why_behind(&mut self, job: &Job) -> RuleResult<JobWhy> {
         Ok(match self.first_debounced(job)? {
             Some(first) if first.delivery.state == DeliveryState::Delayed => {
                 JobWhy::KeySuspended(job.key().into(), first.row.id)
@@ -88,11 +88,11 @@ impl Transaction<'_> {
     }
 
     /// Returns the oldest unfinished job of this one's key.
-    pub(crate) fn first_debounced(&mut self, job: &Job) -> Step<Option<Job>> {
+    pub(crate) fn first_debounced(&mut self, job: &Job) -> RuleResult<Option<Job>> {
         self.first_ref(&job.debounces(UNFINISHED))?.map_or(Ok(None), |first| self.load(&job.queue, first))
     }
 
-    fn later_debounced(&mut self, job: &Job, kind: &str) -> Step<Option<JobId>> {
+    fn later_debounced(&mut self, job: &Job, kind: &str) -> RuleResult<Option<JobId>> {
         if !job.keeps_debounce_order() {
             return Ok(None);
         }

@@ -31,7 +31,7 @@ impl Core {
             self.job_queue(name).map_or(Ok(()), |queue| self.check_job_cost(queue, job))
         };
         let check_members =
-            |add: &AddMembers| add.jobs.iter().try_for_each(|own| check(&own.queue, &own.job));
+            |add: &AddMembers| add.jobs.iter().try_for_each(|member| check(&member.queue, &member.job));
         match command {
             C::AddToBatch(_, add) => check_members(add),
             C::Commit(steps) => steps.iter().try_for_each(|step| match step {
@@ -39,15 +39,15 @@ impl Core {
                 JobStep::CancelAll(_) | JobStep::Settle(..) => Ok(()),
             }),
             C::CreateBatch(new, add) => check(&new.queue, &new.job).and(check_members(add)),
-            C::Flow(jobs) => jobs.iter().try_for_each(|own| check(&own.queue, &own.job)),
-            C::Publish(event, job, _) => {
+            C::Flow(jobs) => jobs.iter().try_for_each(|member| check(&member.queue, &member.job)),
+            C::Publish { event, job, .. } => {
                 let subscribers = self.jobs.queues.values().filter(|queue| queue.events.contains(event));
                 subscribers
                     .filter(|queue| self.reaches(queue.queue))
                     .try_for_each(|queue| self.check_job_cost(queue, job))
             }
             C::PutSchedule(queue, schedule) => check(queue, &schedule.job),
-            C::Send(queue, jobs) | C::SendAfter(queue, jobs, _) => {
+            C::Send(queue, jobs) | C::SendAfter { queue, jobs, .. } => {
                 jobs.iter().try_for_each(|job| check(queue, job))
             }
             C::Update(queue, update) => {

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::fetch::rate::window::Window;
 use crate::job::fetch::rate::{NO_GROUP, Scope};
 use crate::job::limits::JOBS_MAX;
@@ -22,9 +22,11 @@ type Excess = BTreeMap<Option<Box<str>>, u64>;
 
 impl Core {
     /// Returns `None` unless a ready job waits for a rate limit, and not for a hold.
-    pub(in crate::job) fn limit_delay(&self, queue: &JobQueueRow, stamp: &Stamp) -> Step<Option<Span>> {
-        let has_ready_jobs =
-            self.queues.get(&queue.queue).is_some_and(|own| own.counters.ready > 0 && !self.is_paused(own));
+    pub(in crate::job) fn limit_delay(&self, queue: &JobQueueRow, stamp: &Stamp) -> RuleResult<Option<Span>> {
+        let has_ready_jobs = self
+            .queues
+            .get(&queue.queue)
+            .is_some_and(|state| state.counters.ready > 0 && !self.is_paused(state));
         if !has_ready_jobs || queue.hold_after(stamp.now).or(self.limit_hold(queue, stamp.now)).is_some() {
             return Ok(None);
         }
@@ -40,7 +42,7 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    fn queue_rate_frees_at(&mut self, queue: &JobQueueRow) -> Step<Option<Timestamp>> {
+    fn queue_rate_frees_at(&mut self, queue: &JobQueueRow) -> RuleResult<Option<Timestamp>> {
         let Some(limit) = queue.rate_limit else { return Ok(None) };
         let excess = self.count(&queue.total(NO_GROUP))?.checked_sub(limit.max.into());
         self.frees_at(
@@ -49,7 +51,7 @@ impl Transaction<'_> {
         )
     }
 
-    fn group_rate_frees_at(&mut self, queue: &JobQueueRow) -> Step<Option<Timestamp>> {
+    fn group_rate_frees_at(&mut self, queue: &JobQueueRow) -> RuleResult<Option<Timestamp>> {
         let Some(limit) = queue.group_rate_limit else { return Ok(None) };
         let window = queue.window(Scope::Group);
         let starts = self.due_entries(&window.starts, JOBS_MAX, |_| true)?;
@@ -65,7 +67,7 @@ impl Transaction<'_> {
         self.frees_at(&window, excess.into_iter().flatten().collect())
     }
 
-    fn named_limit_frees_at(&mut self, queue: &JobQueueRow) -> Step<Option<Timestamp>> {
+    fn named_limit_frees_at(&mut self, queue: &JobQueueRow) -> RuleResult<Option<Timestamp>> {
         let Some(limit) = self.limit_of(queue) else { return Ok(None) };
         let aside = self.aside_for_room(queue, JOBS_MAX).and_then(|jobs| self.load_all(jobs));
         let jobs = self.first_ready_jobs(queue, JOBS_MAX)?.into_iter().chain(aside?);
@@ -86,7 +88,7 @@ impl Transaction<'_> {
     }
 
     /// Returns when the first of these amounts has left a window.
-    fn frees_at(&mut self, window: &Window, mut excess: Excess) -> Step<Option<Timestamp>> {
+    fn frees_at(&mut self, window: &Window, mut excess: Excess) -> RuleResult<Option<Timestamp>> {
         let Some(per) = window.per.filter(|_| !excess.is_empty()) else { return Ok(None) };
         let is_by_group = !excess.contains_key(&None);
         let mut last = None;

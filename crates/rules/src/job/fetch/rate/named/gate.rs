@@ -2,7 +2,7 @@
 
 use super::turns::{Change, Claim};
 use super::{LimitRow, NO_GROUP};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Tally, Transaction};
 use crate::job::{Aside, JobQueueRow, JobWhy};
 use crate::planted;
@@ -16,7 +16,7 @@ impl JobQueueRow {
 
 impl Transaction<'_> {
     /// Returns why a job cannot start, however much room its window has.
-    pub(super) fn barrier(&mut self, queue: &JobQueueRow, job: &Job) -> Step<Option<(JobWhy, Aside)>> {
+    pub(super) fn barrier(&mut self, queue: &JobQueueRow, job: &Job) -> RuleResult<Option<(JobWhy, Aside)>> {
         if let Some(limit) = self.limit_of(queue)
             && let cost = limit.cost_of(job)
             && cost > limit.settings.max
@@ -50,7 +50,7 @@ impl Transaction<'_> {
     }
 
     /// Returns whether a job that nothing else holds back has to wait. It then claims room, or is set aside.
-    pub(in crate::job) fn stops_at_gate(&mut self, job: &Job, leased: &Job) -> Step<bool> {
+    pub(in crate::job) fn stops_at_gate(&mut self, job: &Job, leased: &Job) -> RuleResult<bool> {
         // A breaker looks for probes behind the heads of lanes. Setting one aside again would repeat the fetch forever.
         if job.aside().is_some_and(Aside::is_unlisted) {
             return Ok(true);
@@ -59,7 +59,8 @@ impl Transaction<'_> {
             return self.set_aside(job, aside).map(|_| true);
         }
         let Some(limit) = self.limit_of(&job.queue) else { return Ok(false) };
-        let (group, cost) = (limit.group_of(job), limit.cost_of(job));
+        let group = limit.group_of(job);
+        let cost = limit.cost_of(job);
         let room = self.limit_room(&limit, group)?;
         let earlier = self.own_claim(&limit, group);
         let is_second = is_for_another(&earlier, &limit, job) && earlier.priority >= job.delivery.priority;
@@ -88,7 +89,7 @@ impl Transaction<'_> {
     }
 
     /// Keeps fetches from stepping over all the jobs of a window. Returns whether the job has left the ready index.
-    fn wait_for_room(&mut self, limit: &LimitRow, job: &Job, needs_expiry: bool) -> Step<bool> {
+    fn wait_for_room(&mut self, limit: &LimitRow, job: &Job, needs_expiry: bool) -> RuleResult<bool> {
         if !limit.settings.per_group {
             self.turn.is_blocked = true;
             return Ok(false);
@@ -112,7 +113,7 @@ impl Transaction<'_> {
     }
 
     /// Puts the running fetch's queue behind the others in a window, because it has started a job.
-    pub(super) fn use_turn(&mut self, limit: &LimitRow, job: &Job, cost: u64) -> Step<()> {
+    pub(super) fn use_turn(&mut self, limit: &LimitRow, job: &Job, cost: u64) -> RuleResult<()> {
         let group = limit.group_of(job);
         let earlier = self.own_claim(limit, group);
         let taken = earlier.taken.saturating_add(cost);
@@ -131,7 +132,8 @@ impl Transaction<'_> {
     /// Makes the claims for a job follow a change to it.
     pub(in crate::job) fn follow_claims(&mut self, old: &Job, new: Option<&Job>) {
         let Some(limit) = self.core.limit_of(&old.queue) else { return };
-        let (group, order) = (limit.group_of(old), old.delivery.entered);
+        let group = limit.group_of(old);
+        let order = old.delivery.entered;
         if self.core.jobs.turns.claims_for(limit.number, group, order).next().is_none() {
             return;
         }

@@ -5,7 +5,7 @@ use std::ops::Bound::Included;
 use std::sync::Arc;
 
 use super::{LimitNumber, LimitRow, LimitSettings, LimitView, NO_GROUP};
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::limits::{COST_MAX, JOBS_MAX, LIMITS_MAX, RATE_WINDOW_MAX};
 use crate::job::request::check::{check_name, check_span};
 use crate::job::transaction::Transaction;
@@ -71,7 +71,7 @@ impl Core {
         let has_new_settings = self.limit(&row.name).is_some_and(|old| old.settings != row.settings);
         for queue in self.queues_of(&row.name) {
             if has_new_settings {
-                self.edit_job_queue(queue.queue, |own| own.is_unparking = true);
+                self.edit_job_queue(queue.queue, |row| row.is_unparking = true);
                 self.tasks.add(Task::Rates(queue.queue));
                 self.drop_claims(queue.queue);
             }
@@ -87,7 +87,7 @@ impl Core {
         name: &str,
         settings: LimitSettings,
         stamp: &Stamp,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         settings.check(name)?;
         self.check_limit_count([name])?;
         let row = Arc::new(self.limit_with(name, settings));
@@ -96,12 +96,12 @@ impl Core {
         Ok(outcome)
     }
 
-    pub(in crate::job) fn get_limit(&self, name: &str, stamp: &Stamp) -> Step<JobOutcome> {
+    pub(in crate::job) fn get_limit(&self, name: &str, stamp: &Stamp) -> RuleResult<JobOutcome> {
         let row = self.existing_limit(name)?;
         self.rehearse(stamp, |transaction| transaction.limit_views(&[&row]))
     }
 
-    pub(in crate::job) fn list_limits(&self, stamp: &Stamp) -> Step<JobOutcome> {
+    pub(in crate::job) fn list_limits(&self, stamp: &Stamp) -> RuleResult<JobOutcome> {
         let rows: Vec<_> =
             self.live_limits().filter(|limit| self.reach.contains_limit(&limit.name)).collect();
         self.rehearse(stamp, |transaction| transaction.limit_views(&rows))
@@ -113,7 +113,7 @@ impl Core {
         group: Option<&str>,
         until: Option<StartTime>,
         stamp: &Stamp,
-    ) -> Step<JobOutcome> {
+    ) -> RuleResult<JobOutcome> {
         let row = self.existing_limit(name)?;
         self.transact(stamp, |transaction| {
             let row = transaction.hold_limit(&row, group, until)?;
@@ -121,7 +121,7 @@ impl Core {
         })
     }
 
-    pub(in crate::job) fn delete_limit(&mut self, name: &str) -> Step<JobOutcome> {
+    pub(in crate::job) fn delete_limit(&mut self, name: &str) -> RuleResult<JobOutcome> {
         let row = Arc::unwrap_or_clone(self.existing_limit(name)?);
         if let Some(queue) = self.queues_of(name).first() {
             return Err(Rejection::LimitInUse(name.into(), self.name_of(queue.queue)).into());
@@ -133,13 +133,14 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    fn limit_views(&mut self, rows: &[&Arc<LimitRow>]) -> Step<JobOutcome> {
+    fn limit_views(&mut self, rows: &[&Arc<LimitRow>]) -> RuleResult<JobOutcome> {
         let groups_read = JOBS_MAX.min(GROUPS_LISTED / rows.len().max(1));
         self.each(rows, |transaction, row| transaction.limit_view(row, groups_read)).map(JobOutcome::Limits)
     }
 
-    fn limit_view(&mut self, row: &Arc<LimitRow>, groups_read: usize) -> Step<LimitView> {
-        let (ungrouped, held_groups) = (self.used(row, NO_GROUP), self.held_groups(row.holds()));
+    fn limit_view(&mut self, row: &Arc<LimitRow>, groups_read: usize) -> RuleResult<LimitView> {
+        let ungrouped = self.used(row, NO_GROUP);
+        let held_groups = self.held_groups(row.holds());
         let prefix = row.window().totals;
         let groups_read = if row.settings.per_group { groups_read } else { 0 };
         let totals = self.scan(Included(&prefix), &prefix.end(), groups_read)?;

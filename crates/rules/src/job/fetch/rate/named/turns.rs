@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::LimitNumber;
-use crate::apply::{Step, Stop};
+use crate::apply::{RuleResult, Stop};
 use crate::command::Command;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::fetch::Fetched;
@@ -37,7 +37,7 @@ impl Claimant {
         let mut hasher = DefaultHasher::new();
         (fetch.min_priority, fetch.max_priority, fetch.ignore_start, fetch.replays_failures)
             .hash(&mut hasher);
-        (&fetch.ignore_groups, fetch.group_limit.as_ref().map(|own| (own.default, &own.tiers)))
+        (&fetch.ignore_groups, fetch.group_limit.as_ref().map(|limit| (limit.default, &limit.tiers)))
             .hash(&mut hasher);
         Self { queue, filters: hasher.finish() }
     }
@@ -200,7 +200,7 @@ impl Turns {
 }
 
 impl Transaction<'_> {
-    fn fetch_in_turn(&mut self, queue: &Arc<JobQueueRow>, fetch: &Fetch) -> Step<(Fetched, Turn)> {
+    fn fetch_in_turn(&mut self, queue: &Arc<JobQueueRow>, fetch: &Fetch) -> RuleResult<(Fetched, Turn)> {
         self.turn.claimant = queue.limit.is_some().then(|| Claimant::of(queue.queue, fetch));
         Ok((self.fetch(queue, fetch)?, std::mem::take(&mut self.turn)))
     }
@@ -218,12 +218,12 @@ impl Core {
         queue: &Arc<JobQueueRow>,
         fetch: &Fetch,
         stamp: &Stamp,
-    ) -> Step<Fetched> {
+    ) -> RuleResult<Fetched> {
         let ((jobs, why), turn) =
             self.maintain(stamp, |transaction| transaction.fetch_in_turn(queue, fetch))?;
         let is_interrupted = self.is_interrupted(&turn);
         if let Some(claimant) = turn.claimant {
-            let is_drained = self.queues.get(&queue.queue).is_some_and(|own| own.counters.ready == 0);
+            let is_drained = self.queues.get(&queue.queue).is_some_and(|state| state.counters.ready == 0);
             self.end_turn(queue, turn, !is_interrupted && (jobs.len() < fetch.max_jobs || is_drained));
             let is_poll = fetch.wait == Span::ZERO && !self.jobs.roster.has_connected(queue.queue, stamp.now);
             self.extend_claims(claimant, if is_poll { CLAIM_AFTER_POLL } else { CLAIM_AFTER_WAIT });
@@ -237,7 +237,7 @@ impl Core {
         queue: &Arc<JobQueueRow>,
         fetch: &Fetch,
         stamp: &Stamp,
-    ) -> Step<Fetched> {
+    ) -> RuleResult<Fetched> {
         let ((jobs, why), mut turn) =
             self.rehearse(stamp, |transaction| transaction.fetch_in_turn(queue, fetch))?;
         // No worker will fetch, so every later rehearsal would step over the same jobs.
@@ -254,7 +254,8 @@ impl Core {
 
     /// Stores the claims of a fetch. If it `has_seen_all` that it could start, it gives up those that it did not need.
     fn end_turn(&mut self, queue: &JobQueueRow, turn: Turn, has_seen_all: bool) {
-        let Some((claimant, limit)) = turn.claimant.zip(self.limit_of(queue).map(|own| own.number)) else {
+        let Some((claimant, limit)) = turn.claimant.zip(self.limit_of(queue).map(|limit| limit.number))
+        else {
             return;
         };
         if turn.is_closed {
@@ -267,7 +268,12 @@ impl Core {
         }
         for (group, change) in &turn.changes {
             let has_rival = self.jobs.turns.claims(limit, group).any(|(other, _)| other != claimant);
-            self.set_claim(limit, group, claimant, change.claim.filter(|own| own.job.is_some() || has_rival));
+            self.set_claim(
+                limit,
+                group,
+                claimant,
+                change.claim.filter(|claim| claim.job.is_some() || has_rival),
+            );
         }
         let Some(claimed) = self.jobs.turns.claimants.get(&claimant).filter(|_| has_seen_all) else { return };
         let is_needed = |group: &str| turn.changes.get(group).is_some_and(|change| change.has_seen_job);

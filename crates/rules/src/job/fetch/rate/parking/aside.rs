@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::LANES_MAX;
-use crate::apply::Step;
+use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobKey, JobQueueRow, JobRef};
 
@@ -72,12 +72,12 @@ impl Job {
 }
 
 impl Transaction<'_> {
-    pub(in crate::job) fn can_park_for_room(&mut self, job: &Job) -> Step<bool> {
+    pub(in crate::job) fn can_park_for_room(&mut self, job: &Job) -> RuleResult<bool> {
         Ok(self.refs(&limited_jobs(&job.queue, job.group_or_none()), None, LANES_MAX)?.len() < LANES_MAX)
     }
 
     /// Returns whether it has set the job aside. If not, fetches step over it.
-    pub(in crate::job) fn set_aside(&mut self, job: &Job, aside: Aside) -> Step<bool> {
+    pub(in crate::job) fn set_aside(&mut self, job: &Job, aside: Aside) -> RuleResult<bool> {
         let is_useful = match aside {
             _ if !job.is_due() => false,
             Aside::Hold | Aside::Room if job.queue.is_unparking => false,
@@ -94,7 +94,7 @@ impl Transaction<'_> {
         Ok(is_useful)
     }
 
-    fn bring_back_each(&mut self, queue: &Arc<JobQueueRow>, jobs: Vec<JobRef>) -> Step<usize> {
+    fn bring_back_each(&mut self, queue: &Arc<JobQueueRow>, jobs: Vec<JobRef>) -> RuleResult<usize> {
         let returned = self.each(jobs, |transaction, job| {
             let Some(job) = transaction.load(queue, job)? else { return Ok(0) };
             let mut next = job.clone();
@@ -110,12 +110,16 @@ impl Transaction<'_> {
         queue: &Arc<JobQueueRow>,
         prefix: &JobKey,
         most: usize,
-    ) -> Step<usize> {
+    ) -> RuleResult<usize> {
         let jobs = self.refs(prefix, None, most)?;
         self.bring_back_each(queue, jobs)
     }
 
-    pub(in crate::job) fn bring_back_any(&mut self, queue: &Arc<JobQueueRow>, most: usize) -> Step<usize> {
+    pub(in crate::job) fn bring_back_any(
+        &mut self,
+        queue: &Arc<JobQueueRow>,
+        most: usize,
+    ) -> RuleResult<usize> {
         if queue.is_gated() || queue.is_unparking {
             self.bring_back(queue, &prefix(queue, ""), most)
         } else {
@@ -128,7 +132,7 @@ impl Transaction<'_> {
         &mut self,
         queue: &Arc<JobQueueRow>,
         most: usize,
-    ) -> Step<usize> {
+    ) -> RuleResult<usize> {
         let max = self.limit_of(queue).map_or(u64::MAX, |limit| limit.settings.max);
         let of_groups = self.bring_back(queue, &prefix(queue, "group/"), most);
         let found = self.scan(Included(&prefix(queue, "cost/")), &jobs_of_cost(queue, max).end(), most)?;
@@ -141,7 +145,7 @@ impl Transaction<'_> {
         &mut self,
         queue: &Arc<JobQueueRow>,
         groups: &[Box<str>],
-    ) -> Step<()> {
+    ) -> RuleResult<()> {
         if !groups.is_empty() && self.first_ref(&prefix(queue, "group/room/"))?.is_some() {
             self.each(groups, |transaction, group| {
                 transaction.bring_back(queue, &limited_jobs(queue, group), LANES_MAX)
@@ -151,11 +155,15 @@ impl Transaction<'_> {
     }
 
     /// Returns up to `most` of the jobs that wait for room in their group's window.
-    pub(in crate::job) fn aside_for_room(&mut self, queue: &JobQueueRow, most: usize) -> Step<Vec<JobRef>> {
+    pub(in crate::job) fn aside_for_room(
+        &mut self,
+        queue: &JobQueueRow,
+        most: usize,
+    ) -> RuleResult<Vec<JobRef>> {
         self.refs(&prefix(queue, "group/room/"), None, most)
     }
 
-    pub(in crate::job) fn first_aside(&mut self, queue: &JobQueueRow) -> Step<Option<JobRef>> {
+    pub(in crate::job) fn first_aside(&mut self, queue: &JobQueueRow) -> RuleResult<Option<JobRef>> {
         self.first_ref(&prefix(queue, ""))
     }
 }
