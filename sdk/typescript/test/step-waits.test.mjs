@@ -368,3 +368,12 @@ for (const [name, first] of Object.entries({
     for (const signals of seen) assert.deepEqual(signals, [1, 2])
   })
 }
+
+test('a branch that outlives its handler logs the outcome of its step', async () => {
+  const handle = await enqueue(async (job) => {
+    const slow = job.step('slow', () => setTimeout(50)).then(() => job.log('after slow'))
+    await Promise.race([slow, job.step('quick', () => 1)])
+  })
+  assert.equal((await finished(handle)).state, 'completed')
+  assert.equal(await logOf(handle), 'after slow')
+})

@@ -136,9 +136,12 @@ class Run {
   observe(site, promise) {
     const see = (outcome) => {
       this.unstarted.delete(site)
-      if (this.state !== 'running') return
-      this.#seen.push({ site, outcome })
-      this.#check((checker) => checker.saw(this.#seen))
+      // A branch that has lost a `Promise.race` can get its outcome after the handler has returned, and logs it then.
+      if (this.state !== 'running' && this.state !== 'returned') return
+      if (this.state === 'running') {
+        this.#seen.push({ site, outcome })
+        this.#check((checker) => checker.saw(this.#seen))
+      }
       const line = `${site}: ${outcome}`
       this.job.log(line)
       const isSkipped = this.#lines.at(-1) !== line
