@@ -72,4 +72,4 @@ mod writer;
 pub use error_code::ErrorCode;
 pub use event::{AttributeValue, DataKind, Event, EventData};
 pub use input_error::{Fault, InputError};
-pub use problem::{Effect, Problem};
+pub use problem::{Effect, Problem, Reason};

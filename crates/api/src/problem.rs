@@ -1,7 +1,7 @@
 //! Error bodies: RFC 9457 problem details with extension members.
 //!
-//! The code determines `type`, `title`, `status` and `retryable`. `detail`, `field`, `value` and `limit`
-//! describe the occurrence. Internal causes go only to the log.
+//! The code determines `type`, `title`, `status` and `retryable`. `detail`, `reason`, `field`, `value` and
+//! `limit` describe the occurrence. Internal causes go only to the log.
 //!
 //! The `type` URL spells the code with hyphens (`/errors/queue-limit`), while its page in `docs/errors` uses
 //! underscores (`queue_limit.md`). A site that serves the pages must map between the two.
@@ -29,6 +29,16 @@ pub enum Effect {
     Unknown,
 }
 
+/// A case of an error code that clients treat in its own way, so that they need not read `detail`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reason {
+    /// The dead-letter queue in `value` does not exist.
+    DeadLetterMissing,
+    /// The key's role, which is in `value`, never permits the operation.
+    RoleRefused,
+}
+
 /// An error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
@@ -42,6 +52,8 @@ pub struct Problem {
     pub effect: Effect,
     /// When to try again, for retryable codes. The `Retry-After` header is this in whole seconds, rounded up.
     pub retry_after_ms: Option<u64>,
+    /// The case of the code.
+    pub reason: Option<Reason>,
     /// The invalid field.
     pub field: Option<String>,
     /// The field's value, as JSON text.
@@ -59,6 +71,7 @@ impl Problem {
             instance: request_id.into(),
             effect: code.effect(),
             retry_after_ms: None,
+            reason: None,
             field: None,
             value: None,
             limit: None,
@@ -97,6 +110,7 @@ impl Problem {
             retryable: self.code.retryable(),
             effect: self.effect,
             retry_after_ms: self.retry_after_ms,
+            reason: self.reason,
             field: self.field.as_deref(),
             value: self.value.as_deref().map(shorten),
             limit: self.limit.as_deref(),
@@ -118,6 +132,8 @@ struct Body<'a> {
     effect: Effect,
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_after_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<Reason>,
     #[serde(skip_serializing_if = "Option::is_none")]
     field: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -8,7 +8,8 @@ mod rejection;
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use millpond_api::{ErrorCode, InputError, Problem};
+use millpond_api::access::Role;
+use millpond_api::{ErrorCode, InputError, Problem, Reason};
 use millpond_rules::time::Timestamp;
 use millpond_runtime::{CLOCKS_DISAGREE, EngineError};
 
@@ -48,6 +49,19 @@ impl ApiError {
         error.problem.field = Some(field.into());
         error.problem.value = Some(value.into());
         error
+    }
+
+    /// Reports that a key's role never permits a request.
+    pub(crate) fn role_refused(role: Role, request: &str) -> Self {
+        let detail = format!("the role {} does not permit {request}", role.name());
+        let mut error = Self::new(ErrorCode::CredentialScope, detail).with_reason(Reason::RoleRefused);
+        error.problem.value = Some(role.name().to_owned());
+        error
+    }
+
+    pub(crate) fn with_reason(mut self, reason: Reason) -> Self {
+        self.problem.reason = Some(reason);
+        self
     }
 
     /// Reports that the path exists, but not for this method.

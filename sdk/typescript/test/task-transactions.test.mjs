@@ -145,7 +145,8 @@ test('a batch is created, filled and sealed in separate transactions', async () 
   assert.equal(await batch.result(), 1)
   assert.equal(await eventually("the member's add is refused", () => failures[0]), 'db')
   await assert.rejects(add(batch), { code: 'invalid_state' })
-  await assert.rejects(add(app.jobBatch(newJobId())), { code: 'job_not_found' })
+  const missing = await add(app.jobBatch(newJobId())).catch((error) => error)
+  assert.deepEqual([missing.code, missing.cause.column], ['job_not_found', 'batch'])
 })
 
 test('a batch that fails partway cannot commit, and bad input in its first page leaves the transaction open', async () => {

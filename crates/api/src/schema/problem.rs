@@ -32,6 +32,13 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
                 "retry_after_ms",
                 about(json!({ "type": "integer", "minimum": 0 }), "Milliseconds to wait before retrying."),
             ),
+            (
+                "reason",
+                about(
+                    json!({ "type": "string" }),
+                    "A case of the code: `dead_letter_missing` or `role_refused`. Later releases may add others.",
+                ),
+            ),
             ("field", about(json!({ "type": "string" }), "The path of the invalid field.")),
             ("value", about(text(0..=SHOWN_VALUE_CHARS_MAX), "The invalid value, truncated.")),
             ("limit", about(json!({ "type": "string" }), "The limit that was exceeded.")),

@@ -136,9 +136,7 @@ impl Caller {
         target: &Target<'_>,
     ) -> Result<(), ApiError> {
         let name = if operation.mount == Mount::Vercel { "the Vercel API" } else { operation.entry.id };
-        if let Some(objection) = operation.roles.objection(grant, name) {
-            return Err(denied(objection));
-        }
+        operation.roles.check(grant, name)?;
         if let Some(queue) = target.parameters.get("queue").or(target.parameters.get("job_queue")) {
             self.reach.check(&percent_encoding::percent_decode_str(queue).decode_utf8_lossy())?;
         }
@@ -157,7 +155,7 @@ impl Caller {
     /// Refuses other roles the requests to an operation that `what` names. A credential with scopes passes.
     pub(crate) fn require_role(&self, roles: &[Role], what: &str) -> Result<(), ApiError> {
         match self.grant.as_ref().filter(|grant| !roles.contains(&grant.role)) {
-            Some(grant) => Err(denied(format!("the role {} does not permit {what}", grant.role.name()))),
+            Some(grant) => Err(ApiError::role_refused(grant.role, what)),
             None => Ok(()),
         }
     }

@@ -5,7 +5,7 @@
 use std::fmt::Display;
 
 use millpond_api::name::{Kind, check_id};
-use millpond_api::{ErrorCode, time};
+use millpond_api::{ErrorCode, Reason, time};
 use millpond_rules::Rejection;
 use millpond_rules::app::limits::DAILY_OPERATIONS;
 use millpond_rules::id::MessageId;
@@ -148,7 +148,8 @@ fn dead_letter_queue_invalid(name: &str, problem: DeadLetterProblem) -> ApiError
         DeadLetterProblem::Circle => "which would create a dead-letter cycle",
     };
     let field = "spec.dead_letter_queue";
-    ApiError::field(field, name, format!("{field} is {name}, {why}"))
+    let error = ApiError::field(field, name, format!("{field} is {name}, {why}"));
+    if problem == DeadLetterProblem::Missing { error.with_reason(Reason::DeadLetterMissing) } else { error }
 }
 
 /// Describes what still refers to a queue or topic.

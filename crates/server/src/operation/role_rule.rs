@@ -1,6 +1,9 @@
 //! The keys with a role that may call an operation.
 
+use millpond_api::ErrorCode;
 use millpond_api::access::{Allowance, Grant, Role};
+
+use crate::error::ApiError;
 
 /// The default admits no role.
 #[derive(Clone, Copy, Default)]
@@ -13,22 +16,24 @@ pub(crate) struct RoleRule {
 }
 
 impl RoleRule {
-    /// Returns why a key may not call the operation, if so.
-    pub(crate) fn objection(&self, grant: &Grant, operation: &str) -> Option<String> {
+    /// Refuses a key that may not call the operation.
+    pub(crate) fn check(&self, grant: &Grant, operation: &str) -> Result<(), ApiError> {
+        let denied = |detail| Err(ApiError::new(ErrorCode::CredentialScope, detail));
         if self.roles.contains(&grant.role) {
-            return (self.is_beyond_queues && !grant.queues.is_empty()).then(|| {
-                format!(
-                    "{operation} needs a key for all queues; this one is limited to {}",
-                    grant.queues.join(", ")
-                )
-            });
+            if self.is_beyond_queues && !grant.queues.is_empty() {
+                let queues = grant.queues.join(", ");
+                return denied(format!(
+                    "{operation} needs a key for all queues; this one is limited to {queues}"
+                ));
+            }
+            return Ok(());
         }
         match self.allowance.filter(|_| grant.role == Role::Sender) {
-            Some(needed) if grant.allow.contains(&needed) => None,
+            Some(needed) if grant.allow.contains(&needed) => Ok(()),
             Some(needed) => {
-                Some(format!("the role sender permits {operation} only with --allow {}", needed.name()))
+                denied(format!("the role sender permits {operation} only with --allow {}", needed.name()))
             }
-            None => Some(format!("the role {} does not permit {operation}", grant.role.name())),
+            None => Err(ApiError::role_refused(grant.role, operation)),
         }
     }
 }

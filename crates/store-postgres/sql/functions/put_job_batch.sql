@@ -28,7 +28,7 @@ begin
             from (select (select record_json(t.value) #> '{job,1,batch}' from record t
                 where t.environment = target and t.key = entry) as batch offset 0) r;
         if stored is null and not is_pending then
-            raise exception using errcode = '42704', message = format('there is no batch %s', batch);
+            raise exception using errcode = '42704', column = 'batch', message = format('there is no batch %s', batch);
         elsif stored -> 'cancelled' = 'true' then
             raise exception using errcode = '55000', message = format('batch %s was cancelled', batch);
         end if;

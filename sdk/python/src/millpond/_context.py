@@ -173,7 +173,7 @@ class JobContext(StepMethods, CallMethods):
             if job["state"] != "completed" or (task and not (yield from self._is_job_of(task, job))):
                 continue
             if "output_error" in job:
-                outputs[ref] = output_unavailable(job["id"], job["output_error"])
+                outputs[ref] = output_unavailable(job["id"], job.get("output"), job["output_error"])
                 continue
             try:
                 output = client.coder.decode(f"the result of job {job['id']}", job.get("output"))

@@ -15,12 +15,16 @@ Hold: TypeAlias = Literal["queue", "group", "limit"]
 class MillpondError(Exception):
     """A call that the server refused, that got no response, or whose arguments the SDK rejected."""
 
+    reason: str | None = None
+    """The case of the code, if the server names one: `role_refused` or `dead_letter_missing`."""
+
     def __init__(
         self,
         code: str,
         message: str,
         *,
         status: int | None = None,
+        reason: str | None = None,
         field: str | None = None,
         value: str | None = None,
         limit: str | None = None,
@@ -32,6 +36,8 @@ class MillpondError(Exception):
         self.code = code
         self.message = message
         self.status = status
+        if reason is not None:
+            self.reason = reason
         self.field = field
         self.value = value
         self.limit = limit
@@ -224,17 +230,25 @@ def holds_of(errors: Iterable[BaseException]) -> dict[Hold, float]:
     return holds
 
 
-def output_unavailable(id: str, why: str) -> MillpondError:
-    # The server shows this reason to a key with `no_payloads`, in place of a stored output.
-    ending = "with an output, but" if why == "this access key hides payloads" else "without its output:"
+def output_unavailable(id: str, output: object, why: str) -> MillpondError:
+    # A key without payloads gets a placeholder for the output.
+    ending = "with an output, but" if output == {"$hidden": True} else "without its output:"
     return MillpondError("output_unavailable", f"job {id} completed {ending} {why}", value=id)
 
 
 def name_role(error: MillpondError, subject: str, roles: str) -> None:
     """Rewords the server's refusal of a key's role, which names a request that the application did not write."""
+    role = _refused_role(error)
+    if role and role not in roles:
+        error.message = f"{subject} needs a key with --role {roles}, but this key has the role {role}"
+
+
+def _refused_role(error: MillpondError) -> str | None:
+    if error.reason == "role_refused":
+        return error.value
+    # A server before 0.6.0 names the role only in its message.
     refusal = re.search(r"the role (\w+) does not permit", error.message)
-    if error.code == "credential_scope" and refusal and refusal[1] not in roles:
-        error.message = f"{subject} needs a key with --role {roles}, but this key has the role {refusal[1]}"
+    return refusal[1] if refusal and error.code == "credential_scope" else None
 
 
 def seconds(field: str, value: object) -> float:

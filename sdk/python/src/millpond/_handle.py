@@ -332,7 +332,7 @@ def _output(coder: Coder, job: Wire) -> Any:
     if job["state"] != "completed":
         raise ending_error(job | {"output": coder.decode_error(job.get("output"))})
     if "output_error" in job:
-        raise output_unavailable(job["id"], job["output_error"])
+        raise output_unavailable(job["id"], job.get("output"), job["output_error"])
     return coder.decode(f"the result of job {job['id']}", job.get("output"))
 
 

@@ -5,6 +5,7 @@ export type Effect = 'none' | 'unknown'
 
 export interface ErrorDetails {
   status?: number
+  reason?: string
   field?: string
   value?: string
   limit?: string
@@ -30,6 +31,8 @@ export class MillpondError extends Error {
   readonly code: string
   /** The HTTP status, if there was a response. */
   readonly status: number | undefined
+  /** The case of the code, if the server names one: `role_refused` or `dead_letter_missing`. */
+  declare readonly reason?: string
   /** The invalid field, its value, and the limit that it exceeds. */
   readonly field: string | undefined
   readonly value: string | undefined
@@ -48,6 +51,7 @@ export class MillpondError extends Error {
     super(message, 'cause' in details ? { cause: details.cause } : undefined)
     this.code = code
     this.status = details.status
+    if (details.reason !== undefined) this.reason = details.reason
     this.field = details.field
     this.value = details.value
     this.limit = details.limit
@@ -130,7 +134,8 @@ export function refuseUnknown(options: object, known: readonly string[]): void {
  */
 export function namingRole(error: unknown, subject = 'a worker', roles = 'worker'): unknown {
   if (!hasCode(error, 'credential_scope')) return error
-  const role = /the role (\w+) does not permit/.exec(error.message)?.[1]
+  // A server before 0.6.0 names the role only in its message.
+  const role = error.reason === 'role_refused' ? error.value : /the role (\w+) does not permit/.exec(error.message)?.[1]
   if (role === undefined || role === 'worker') return error
   const message = `${subject} needs a key with --role ${roles}, but this key has the role ${role}`
   return new MillpondError(error.code, message, { status: error.status, cause: error })

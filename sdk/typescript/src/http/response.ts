@@ -71,6 +71,7 @@ function serverError(status: number, body: unknown): MillpondError | undefined {
   if (typeof problem?.code !== 'string' || problem.effect === undefined) return undefined
   return new MillpondError(problem.code, problem.detail ?? problem.code, {
     status,
+    reason: problem.reason,
     field: problem.field,
     value: problem.value,
     limit: problem.limit,

@@ -9,7 +9,9 @@ export const KEY_REQUIRED = 'key_strict_fifo queues require a singletonKey'
 export function translateError(error: unknown, name?: string): unknown {
   if (!(error instanceof MillpondError)) return error
   const options = { cause: error }
-  if (error.field?.endsWith('dead_letter') && error.message.includes('exist')) {
+  // A server before 0.6.0 gives no reason.
+  const isMissing = error.reason === 'dead_letter_missing' || error.message.includes('exist')
+  if (error.field?.endsWith('dead_letter') && isMissing) {
     return new Error(`Dead letter queue ${queueName(error.value ?? '')} does not exist`, options)
   }
   if (error.field?.endsWith('singleton_key') && error.value === 'missing') return new Error(KEY_REQUIRED, options)

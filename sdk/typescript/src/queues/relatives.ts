@@ -41,7 +41,8 @@ export async function readParentOutputs<Outputs>(connection: Connection, job: Jo
 /** A missing or undecodable output throws when it is read, so that a child which needs only the others still runs. */
 function outputProperty({ id, ref = id, output, outputError }: Relative): PropertyDescriptor {
   const visible = { enumerable: true, configurable: true }
-  const error = outputError === undefined ? decodingError(output) : outputNotStored(id, outputError, `parent ${ref}`)
+  const error =
+    outputError === undefined ? decodingError(output) : outputNotStored(id, output, outputError, `parent ${ref}`)
   if (!error) return { ...visible, writable: true, value: output }
   const get = () => {
     throw error

@@ -1,6 +1,6 @@
 /** Waits for a job to finish, with long polls that are repeated through an outage of any length. */
 
-import { checkInteger, MillpondError, refuseUnknown } from '../base/errors.js'
+import { checkInteger, isObject, MillpondError, refuseUnknown } from '../base/errors.js'
 import { now, sleep, TIMER_MAX_MS } from '../base/timers.js'
 import { throwIfEncoded } from '../codec/envelope.js'
 import type { Connection } from '../http/connection.js'
@@ -19,8 +19,6 @@ const POLL_SPACING_MS = 1
 /** The time of this line in a job's log starts the wait, for the workers of every SDK and across their restarts. */
 export const REFUSED_INPUT_LINE =
   'a worker refused this input, so the job waits up to 10 minutes for one that accepts it'
-/** The `output_error` that the server shows to a key with `no_payloads`, in place of a stored output. */
-const OUTPUT_HIDDEN = 'this access key hides payloads'
 
 const pollers = new WeakMap<Connection, { longPolls: number; nextPollAt: number }>()
 
@@ -88,15 +86,21 @@ export function endOf(options: ResultOptions, startedAt: number): number {
 }
 
 function outputOf({ id, output, output_error: outputError, null_output: isNull }: Job): unknown {
-  if (outputError !== undefined) throw outputNotStored(id, outputError)
+  if (outputError !== undefined) throw outputNotStored(id, output, outputError)
   throwIfEncoded(output)
   return isNull ? null : output
 }
 
 /** Returns the error for a completed job that has an `output_error`. `subject` names the job in the message. */
-export function outputNotStored(id: string, outputError: string, subject = `job ${id}`): MillpondError {
+export function outputNotStored(
+  id: string,
+  output: unknown,
+  outputError: string,
+  subject = `job ${id}`
+): MillpondError {
+  // A key without payloads gets a placeholder for the output.
   const message =
-    outputError === OUTPUT_HIDDEN
+    isObject(output) && output.$hidden === true
       ? `${subject} completed with an output, but ${outputError}`
       : `${subject} completed without its output: ${outputError}`
   return new MillpondError('output_unavailable', message, { value: id })

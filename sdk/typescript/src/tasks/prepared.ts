@@ -102,6 +102,7 @@ export class FlowBuilder {
       try {
         await queues.sendTo(queuesOf(members.map(({ prepared }) => prepared)), send)
       } catch (error) {
+        // A server before 0.6.0 has no `send_id`, and so reports a repeat as a conflict.
         if (!hasCode(error, 'job_conflict') || !error.message.includes('duplicate_id')) throw error
         // Only an earlier try can have stored a generated ID, and it then stored the whole flow.
         if (!this.#generatedIds.some((id) => error.message.includes(id))) throw error

@@ -149,7 +149,7 @@ export class Transaction {
 
 /** Converts an error that a function raised. Any other is left for the caller's library, which may retry on it. */
 function fromSqlError(error: unknown, pathOf?: (index: number) => string): unknown {
-  const { code = '', message } = driverError(error)
+  const { code = '', message, column } = driverError(error)
   if (!CODES[code]) return error
   const [, index, final, rest = ''] = /^(?:jobs\[(\d+)\]: |(final)_job: )?(?:options? )?(.*)/s.exec(message) ?? []
   const path = index === undefined ? (final ? 'final.' : '') : (pathOf?.(Number(index)) ?? '')
@@ -157,7 +157,8 @@ function fromSqlError(error: unknown, pathOf?: (index: number) => string): unkno
   const field = code === 'MP012' ? 'db' : name && path + clientField(name).name
   const problem = name ? field + rest.slice(name.length) : rest
   const hint = code === 'MP012' ? SNAPSHOT_TOO_OLD : ''
-  const isMissingBatch = code === '42704' && message.startsWith('there is no batch ')
+  // A schema before 0.6.0 names no column.
+  const isMissingBatch = code === '42704' && (column === 'batch' || message.startsWith('there is no batch '))
   return new MillpondError(isMissingBatch ? 'job_not_found' : CODES[code], `${problem}${hint}${ABORTED}`, {
     field,
     cause: error
@@ -167,15 +168,17 @@ function fromSqlError(error: unknown, pathOf?: (index: number) => string): unkno
 interface WrappedError {
   code?: string
   sqlState?: string
+  column?: string
+  column_name?: string
   cause?: unknown
-  meta?: { driverAdapterError?: { cause?: { originalCode?: string; originalMessage?: string } } }
+  meta?: { driverAdapterError?: { cause?: { originalCode?: string; originalMessage?: string; column?: string } } }
 }
 
 /** Drizzle and Prisma wrap the driver's error, and Knex puts the statement before its message. */
-function driverError(error: unknown): { code: string | undefined; message: string } {
-  const { sqlState, code = sqlState, cause, meta } = (error ?? {}) as WrappedError
+function driverError(error: unknown): { code: string | undefined; message: string; column: string | undefined } {
+  const { sqlState, code = sqlState, column_name, column = column_name, cause, meta } = (error ?? {}) as WrappedError
   const original = meta?.driverAdapterError?.cause
-  if (original) return { code: original.originalCode, message: original.originalMessage ?? '' }
+  if (original) return { code: original.originalCode, message: original.originalMessage ?? '', column: original.column }
   if (code === undefined && cause) return driverError(cause)
-  return { code, message: messageOf(error).replace(/^\s*select .*? - /s, '') }
+  return { code, message: messageOf(error).replace(/^\s*select .*? - /s, ''), column }
 }

@@ -879,6 +879,7 @@ export interface components {
             field?: string;
             instance: string;
             limit?: string;
+            reason?: string;
             retry_after_ms?: number;
             retryable: boolean;
             status: number;

@@ -167,7 +167,7 @@ struct Credential<'a> {
 }
 
 fn operations_of(grant: &Grant) -> Vec<&'static str> {
-    let permitted = OPERATIONS.iter().filter(|row| row.roles.objection(grant, row.entry.id).is_none());
+    let permitted = OPERATIONS.iter().filter(|row| row.roles.check(grant, row.entry.id).is_ok());
     permitted.map(|row| row.entry.id).collect()
 }
 

@@ -25,6 +25,15 @@ async fn one_invalid_job_rejects_the_whole_send() {
 }
 
 #[tokio::test]
+async fn only_a_missing_dead_letter_queue_has_that_reason() {
+    let jobs = Jobs::with(json!({})).await;
+    for (target, reason) in [("missing", json!("dead_letter_missing")), ("not a name", json!(null))] {
+        let problem = jobs.call("send", json!({ "jobs": [{ "dead_letter": target }] })).await.json();
+        assert_eq!(json!([problem["code"], problem["reason"]]), json!(["invalid_field", reason]));
+    }
+}
+
+#[tokio::test]
 async fn an_invalid_schedule_is_rejected() {
     let jobs = Jobs::with(json!({})).await;
     for (schedule, field) in [

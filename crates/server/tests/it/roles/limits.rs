@@ -44,3 +44,16 @@ async fn a_limit_shows_no_other_queue_and_to_a_sender_no_group() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_refusal_names_the_role_only_if_no_key_with_that_role_would_pass() {
+    let scene = sharing().await;
+    for (role, queue, expected) in
+        [("viewer", "own", json!(["role_refused", "viewer"])), ("worker", "alien", json!([null, null]))]
+    {
+        let key = scene.limited(role).await;
+        let reply = scene.post_as(&key, &format!("jobQueues/{queue}:fetch"), json!({})).await;
+        assert_denied(&reply);
+        assert_eq!(json!([reply.json()["reason"], reply.json()["value"]]), expected);
+    }
+}

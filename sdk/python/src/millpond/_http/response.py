@@ -40,6 +40,7 @@ def decode(response: Response, method: str, path: str) -> Any:
             body["code"],
             body.get("detail", body["code"]),
             status=status,
+            reason=body.get("reason"),
             field=body.get("field"),
             value=body.get("value"),
             limit=body.get("limit"),

@@ -20,8 +20,6 @@ from .lease import GRACE, Lease, lease_key
 from .link import Link
 from .settings import logger
 
-__all__ = ["GRACE", "Lease", "Leases", "lease_length", "take_batch"]
-
 _TOUCH_TIMEOUT_MIN = 1.0
 # Below the default limit of nginx.
 _BATCH_BYTES_MAX = 512 << 10

@@ -6,7 +6,8 @@ from typing import Literal
 
 from .._clock import now
 from .._tasks.execution import RELEASE
-from .leases import GRACE, Lease, Leases
+from .lease import GRACE, Lease
+from .leases import Leases
 from .process import Process
 
 _SUSPECTS_MAX = 10_000

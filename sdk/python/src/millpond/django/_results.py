@@ -84,7 +84,8 @@ def _errors(job: Job) -> list[TaskError]:
     if job.state == "cancelled":
         errors.append(task_error("millpond.JobCancelledError", "the job was cancelled"))
     if job.output_error:
-        errors.append(task_error("millpond.MillpondError", str(output_unavailable(job.id, job.output_error))))
+        unavailable = output_unavailable(job.id, job.output, job.output_error)
+        errors.append(task_error("millpond.MillpondError", str(unavailable)))
     return errors
 
 
