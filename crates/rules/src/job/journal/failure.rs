@@ -82,7 +82,8 @@ impl Transaction<'_> {
         else {
             return;
         };
-        // This is how a worker shows the error of a step without retries. It counts if it then fails the job.
+        // A worker shows the error of a step without retries as an undelayed retry with `replay`, which a real retry
+        // omits. That error counts only if it then fails the job.
         let is_only_shown = run.superseded && delay.is_some() && new.replay.is_some();
         if is_only_shown || !job.can_suspend() {
             return;

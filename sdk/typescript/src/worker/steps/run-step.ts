@@ -180,6 +180,7 @@ export class RunSteps {
       const retryDelayMs = error instanceof RetryAfterError ? error.delayMs : options.retryDelayMs
       if (tries - (call.stored?.triesRefunded ?? 0) > options.retries)
         return this.#failFinally(step, error, { ...write, exhausted: true, retryDelayMs })
+      // The server takes an undelayed retry with `replay` for a step without retries, which no breaker counts.
       await this.#storeTry(call, { ...write, replay: undefined, retry: true, retryDelayMs })
       return 'retrying'
     }
