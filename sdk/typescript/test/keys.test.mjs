@@ -242,7 +242,7 @@ describe('narrow keys', { timeout: DEADLINE_MS }, () => {
     const sender = await connect({ role: 'sender' })
     declareTasks(sender)
     const message = 'a worker needs a key with --role worker, but this key has the role sender'
-    await assert.rejects(sender.work(), { ...REFUSED, message })
+    await assert.rejects(sender.work(), { ...REFUSED, message, reason: 'role_refused', value: 'sender' })
     await assert.rejects(sender.jobQueue('shop-double').work(assert.fail), { ...REFUSED, message })
     const app = await connect({ role: 'worker' })
     app.task('payroll', assert.fail)

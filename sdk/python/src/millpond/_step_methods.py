@@ -1,5 +1,6 @@
 """The methods with which a task runs steps, sleeps and waits for signals."""
 
+from abc import ABC
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast, overload
@@ -26,7 +27,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class StepMethods:
+class StepMethods(ABC):  # noqa: B024 -- `JobContext.register` accepts a test's double.
     _run: TaskRun
 
     def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:

@@ -138,7 +138,8 @@ export function namingRole(error: unknown, subject = 'a worker', roles = 'worker
   const role = error.reason === 'role_refused' ? error.value : /the role (\w+) does not permit/.exec(error.message)?.[1]
   if (role === undefined || role === 'worker') return error
   const message = `${subject} needs a key with --role ${roles}, but this key has the role ${role}`
-  return new MillpondError(error.code, message, { status: error.status, cause: error })
+  const { status, reason, value } = error
+  return new MillpondError(error.code, message, { status, reason, value, cause: error })
 }
 
 /** Returns whether `error` is a {@link MillpondError} with this code. */
