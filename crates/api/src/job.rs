@@ -202,6 +202,7 @@ pub(crate) const FILTERS: &[Field] = &[
     optional("max_priority", Signed, "The highest priority to fetch."),
     optional("group_limit", GROUP_LIMIT, "The most active jobs per group, across all workers."),
     optional("ignore_groups", List(&NAME, 0, JOBS_MAX), "Skips jobs of these groups."),
+    step::WORKFLOWS,
 ];
 
 pub(crate) const WORKER: Shape = Object(&[&[
@@ -281,6 +282,11 @@ const REPORTED: &[Field] = &[
     optional("logs", List(&Text(0, BODY_BYTES_MAX), 0, 1_000), "Lines to append, truncated at 4 KiB."),
     optional("dropped_count", Integer(0, COUNT_MAX), "The lines that the worker dropped before these."),
     stream::CHUNKS,
+    optional(
+        "warnings",
+        List(&Text(1, 500), 0, 5),
+        "Warnings about the handler's use of steps. The job keeps its first 5 distinct ones.",
+    ),
 ];
 const LAST_REPORT: Field =
     optional("report", Object(&[REPORTED]), "A last report, to store first. Needs `lease_generation`.");
@@ -307,6 +313,12 @@ const FAILED_STEPS: Field = optional(
     "The numbers of the failed runs and ended waits that the next run repeats, unless they are final. Needs a fence.",
 );
 
+const DEPARTED: Field = optional(
+    "departed",
+    Boolean,
+    "The run did not repeat the job's stored steps. For 10 minutes this releases the job, and then it fails it for good. Needs a fence, and overrides `terminal` and `delay`.",
+);
+
 /// `:fail`.
 pub const FAIL: Shape = Object(&[&[
     required(
@@ -315,7 +327,7 @@ pub const FAIL: Shape = Object(&[&[
             &Object(&[
                 TARGET,
                 &[OWN_OUTPUT, OWN_DELAY, ABORT, TIMED_OUT, FAILED_STEP, FAILED_STEPS],
-                &[limit::OUTAGE, LAST_REPORT],
+                &[DEPARTED, limit::OUTAGE, LAST_REPORT],
             ]),
             1,
             JOBS_MAX,
@@ -402,9 +414,18 @@ pub const COMBINE: Shape = Object(&[&[required("calls", List(&CALL, 1, 100), "Th
 
 const DISCARD_STEPS: Field = optional("discard_steps", Boolean, "Runs the job's steps again.");
 
+const RETRIED_STEPS: Field = optional(
+    "steps",
+    List(&NAME, 0, 1_000),
+    "The names of failed or timed-out steps to run again, even if they are final. Only for a retry without `discard_steps`.",
+);
+
 /// `:retry` and `:resume`.
-pub const REQUEUE: Shape =
-    Object(&[&[required("jobs", List(&Object(&[TARGET, &[DISCARD_STEPS]]), 1, JOBS_MAX), "The jobs.")]]);
+pub const REQUEUE: Shape = Object(&[&[required(
+    "jobs",
+    List(&Object(&[TARGET, &[DISCARD_STEPS, RETRIED_STEPS]]), 1, JOBS_MAX),
+    "The jobs.",
+)]]);
 
 /// The other changes of state.
 pub const TARGETS: Shape = Object(&[&[required("jobs", List(&Object(&[TARGET]), 1, JOBS_MAX), "The jobs.")]]);

@@ -47,7 +47,7 @@ pub use result::{
 pub use sample::{Percentile, Sample, SampleList};
 pub use schedule::{JobSchedule, JobScheduleList, Occurrence};
 pub use settings::{JobGroup, JobSettings, JobTemplate};
-pub use step::{JobSignalSent, JobStep, JobStepList, JobStepResult, JobStepsStored, JobWait};
+pub use step::{JobSignalSent, JobStep, JobStepList, JobStepResult, JobStepsStored, JobWait, JobWorkflow};
 pub use stream::{FollowError, JobEvent, JobNews, JobReported, JobsFollowed};
 pub use value::{Generation, Json, Span, Time};
 pub use why::Why;

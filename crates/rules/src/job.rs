@@ -50,7 +50,7 @@ pub use intake::edit::{EditAction, JobEdit, SkippedEdit};
 pub use journal::{
     AfterFailure, CallLink, CallPhase, CallProgress, CallRow, Caller, ChildPage, ChildQuery, ChildRow,
     ChildState, Journal, NewCall, NewSignal, NewStep, Resumption, SentAs, Signalled, StepAction, StepKind,
-    StepPage, StepRow, StepState, StepStored, StepView, Suspension,
+    StepPage, StepRow, StepState, StepStored, StepView, Suspension, Workflow, WorkflowVersions,
 };
 pub use millpond_recurrence::Kind as ScheduleKind;
 pub use model::entry::{JobEntry, JobKey, JobRange, JobRef, JobValue};

@@ -360,6 +360,15 @@ pub enum Rejection {
     SubscriptionNotFound(Box<str>),
     /// The command concerns this queue outside its reach, or cannot be confined to queues.
     OutOfReach(Option<Box<str>>, crate::Reach),
+    /// A task cannot become a workflow, because one of its unfinished jobs has steps.
+    TaskHasSteps {
+        /// The queue.
+        queue: Box<str>,
+        /// The task.
+        task: Box<str>,
+        /// One such job.
+        job: JobId,
+    },
     /// The store cannot keep records, which jobs, apps, alerts and subscriptions need.
     Unsupported,
     /// No stored version has this number.

@@ -282,7 +282,8 @@ requests! { [Alert]
 }
 
 requests! { [Evidence]
-    demand(names: Vec<Box<str>>) -> Vec<Option<u64>> = EvidenceCommand::Demand(names), EvidenceOutcome::Demand(all) => all;
+    demand(names: Vec<Box<str>>, workflows: Option<crate::job::WorkflowVersions>) -> Vec<Option<u64>> =
+        EvidenceCommand::Demand(names, workflows), EvidenceOutcome::Demand(all) => all;
     features() -> Vec<&'static str> = EvidenceCommand::Features, EvidenceOutcome::Features(names) => names;
     health(queue: Box<str>) -> Health = EvidenceCommand::Health(queue), EvidenceOutcome::Health(health) => *health;
     holder(message: MessageId) -> Option<Box<str>> = EvidenceCommand::Holder(message), EvidenceOutcome::Holder(name) => name;

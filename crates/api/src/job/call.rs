@@ -1,6 +1,6 @@
 //! The request body with which a job calls others.
 
-use super::step::REPLAY;
+use super::step::{REPLAY, WORKFLOW};
 use super::{AT_SEND, CENTURY, COUNT_MAX, EDITABLE, JOBS_MAX, OPTIONS};
 use crate::shape::Shape::{self, Boolean, Duration, Generation, Integer, List, Object, QueueId, Text};
 use crate::shape::{optional, required};
@@ -22,4 +22,5 @@ pub const CALL: Shape = Object(&[&[
     optional("timeout", Duration(0, CENTURY), "How long the call waits. Default: no limit."),
     optional("detached", Boolean, "Lets the children run on when the call or its job ends."),
     REPLAY,
+    WORKFLOW,
 ]]);

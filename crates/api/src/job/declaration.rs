@@ -1,6 +1,7 @@
 //! The request body that declares queues and tasks.
 
-use super::{JOBS_MAX, OPTIONS, POLICY, PRIORITY, QUEUE, limit};
+use super::step::WORKFLOWS_MAX;
+use super::{JOBS_MAX, NAME, OPTIONS, POLICY, PRIORITY, QUEUE, limit};
 use crate::shape::Shape::{self, Boolean, List, Map, Object, QueueId, Uuid, Word};
 use crate::shape::{Field, optional, required};
 
@@ -74,6 +75,11 @@ const DECLARATION: Shape = Object(&[&[
         "The options of jobs by the `task` in their payload. Other tasks keep theirs.",
     ),
     optional("keep_defaults", Boolean, "Keeps an existing queue from moving to the defaults of tasks."),
+    optional(
+        "workflows",
+        List(&NAME, 0, WORKFLOWS_MAX),
+        "The names of its workflows. One that is not in `tasks` has the remaining jobs. `apply` cannot change a task into a workflow while its unfinished jobs have steps.",
+    ),
 ]]);
 
 /// `jobs:declare`.

@@ -17,6 +17,26 @@ pub(super) const REPLAY: Field = clearable(
     "Any JSON, which only workers interpret. It is refused above 2 MiB.",
 );
 
+/// The most workflows that a request lists for one queue.
+pub const WORKFLOWS_MAX: usize = 2_000;
+
+const WORKFLOW_VERSION: Shape = Object(&[&[
+    required("name", NAME, "The name of the workflow's task."),
+    required("version", Integer(1, COUNT_MAX), "Its version."),
+]]);
+
+pub(super) const WORKFLOW: Field = optional(
+    "workflow",
+    WORKFLOW_VERSION,
+    "The workflow that writes this, which the job keeps with its first step. It is refused if a task has stored steps.",
+);
+
+pub(super) const WORKFLOWS: Field = optional(
+    "workflows",
+    List(&WORKFLOW_VERSION, 0, WORKFLOWS_MAX),
+    "The workflows that the worker runs. A job with a `workflow` needs its name, and at least its version.",
+);
+
 // The core checks the limits on a name and a result, so that one job's fault does not fail the steps of others.
 const STEP: Shape = Object(&[&[
     required("id", Uuid, "The job."),
@@ -47,7 +67,7 @@ const STEP: Shape = Object(&[&[
     ),
     limit::OUTAGE,
     optional("tries", Integer(1, COUNT_MAX), "The number of the try that threw `error`. Default: 1."),
-    optional("final", Boolean, "Keeps the failure from ever being superseded. Needs `error`."),
+    optional("final", Boolean, "Lets only a manual retry supersede the failure. Needs `error`."),
     optional(
         "exhausted",
         Boolean,
@@ -73,6 +93,17 @@ const STEP: Shape = Object(&[&[
         Boolean,
         "Cancels the sleep, wait or call with this `number`, unless it was received.",
     ),
+    optional(
+        "refuse_signal",
+        Integer(0, COUNT_MAX),
+        "Takes the signal with this number back from the wait with `number`, unless that was received, and marks it as refused.",
+    ),
+    optional(
+        "accept_signal",
+        Integer(0, COUNT_MAX),
+        "Gives the refused signal with this number to the wait with `number`, unless that was received or had timed out before it was sent.",
+    ),
+    WORKFLOW,
 ]]);
 
 /// `:step`.

@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::batch::MemberCounts;
 use super::call::JobCaller;
 use super::settings::{JobGroup, JobSettings};
-use super::step::JobWait;
+use super::step::{JobWait, JobWorkflow};
 use super::value::{Generation, Json, Span, Time, present};
 use crate::words::{AttemptOutcome, FailureReason, JobState, OnParentFailure, Policy};
 
@@ -37,6 +37,15 @@ pub struct Job {
     /// The number of its stored steps, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step_count: Option<u32>,
+    /// The workflow that stored its first step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workflow: Option<JobWorkflow>,
+    /// The time of the first of its consecutive runs that did not repeat its stored steps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub departure_time: Option<Time>,
+    /// Its workers' first 5 distinct warnings about its use of steps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warnings: Option<Vec<String>>,
     /// The number of chunks in its stream, including discarded ones, if it has a stream.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chunk_count: Option<u32>,
@@ -65,6 +74,9 @@ pub struct Job {
     /// Its options.
     #[serde(flatten)]
     pub settings: JobSettings,
+    /// Its `retry_limit` before manual retries and steps raised it, if they have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub original_retry_limit: Option<u32>,
     /// Its ID as a message.
     pub message_id: String,
     /// The policy of its queue.
@@ -197,6 +209,9 @@ pub struct FetchedJob {
     /// The call that created it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub caller: Option<JobCaller>,
+    /// The workflow that stored its first step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workflow: Option<JobWorkflow>,
     /// How long an attempt may take.
     pub expire_in: Span,
     /// The longest time between heartbeats.

@@ -47,10 +47,10 @@ pub struct JobStep {
     /// How often a run has been tried, if it has ever failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tries: Option<u32>,
-    /// The `tries` that used no retry because a circuit breaker was open, if there are any.
+    /// The `tries` that count as no retry, because a circuit breaker was open or a manual retry followed, if there are any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tries_refunded: Option<u32>,
-    /// Whether it is a failure that is never superseded.
+    /// Whether it is a failure that only a manual retry can supersede.
     #[serde(rename = "final", skip_serializing_if = "Option::is_none")]
     pub is_final: Option<bool>,
     /// When a wait's signal was sent.
@@ -62,6 +62,21 @@ pub struct JobStep {
     /// The progress of a call. With one child, its `result` is that child's outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub call: Option<JobCall>,
+    /// `true` if a workflow's run may omit it, because a manual retry has named a step that came before it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub optional: Option<bool>,
+    /// `true` for a pending signal that a worker's schema has refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused: Option<bool>,
+}
+
+/// The workflow that stored a job's first step.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobWorkflow {
+    /// The name of its task.
+    pub name: String,
+    /// Its version at that time.
+    pub version: u32,
 }
 
 /// A page of a job's steps.
@@ -100,7 +115,7 @@ pub struct JobStepResult {
     /// Why it was refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The job's retry limit, if this step has succeeded after it failed an attempt.
+    /// The job's retry limit, if this is a workflow's step, or one that has succeeded after it failed an attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_limit: Option<u32>,
 }

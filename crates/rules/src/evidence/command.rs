@@ -7,6 +7,7 @@ use super::{Attempt, LastFailure, Loss, LostMessage};
 use crate::id::MessageId;
 use crate::job::{
     BreakerView, CallLink, JobBatchRow, JobId, JobQueueView, JobState, JobWhy, RateLimit, Successor,
+    WorkflowVersions,
 };
 use crate::queue::{DeliveryRow, MessageRef, QueueView};
 use crate::time::Timestamp;
@@ -14,8 +15,8 @@ use crate::time::Timestamp;
 /// A request about evidence. Names are those of queues, job queues or groups.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum EvidenceCommand {
-    /// Counts the work that up to 1,000 queues could be running.
-    Demand(Vec<Box<str>>),
+    /// Counts the work that up to 1,000 queues could be running, on any workers or on those with these workflows.
+    Demand(Vec<Box<str>>, Option<WorkflowVersions>),
     /// Lists the features that the environment uses.
     Features,
     /// Reads the health of a queue.
@@ -81,8 +82,10 @@ pub struct Trail {
     /// What it waits for, if it is a job that is blocked, rate-limited, abandoned, retrying a step or failed, or a
     /// pushed message without an ack. Only [`EvidenceCommand::Locate`] sets it.
     pub blocker: Option<Box<Blocker>>,
-    /// The names of a job's signals that no wait has taken. Only [`EvidenceCommand::Locate`] sets them.
+    /// The names of a job's signals that no wait has taken, except refused ones. Only [`EvidenceCommand::Locate`] sets them.
     pub pending_signals: Box<[Box<str>]>,
+    /// The same for the signals that a worker's schema has refused.
+    pub refused_signals: Box<[Box<str>]>,
 }
 
 /// What holds up one job or message.
@@ -115,6 +118,8 @@ pub enum Blocker {
     Unacked(Box<str>),
     /// The job has failed, and a retry replays the failures of these steps, because its handler has caught them.
     CaughtFailures(Vec<Box<str>>),
+    /// The job's last run did not repeat its stored steps. This is the summary of the worker's error.
+    Departure(Box<str>),
 }
 
 /// A message's current location or outcome.

@@ -1,5 +1,7 @@
 //! Locates messages, reads their trails, and retries or deletes dead letters of any kind of queue.
 
+use std::collections::BTreeSet;
+
 use crate::apply::{RuleResult, Stop};
 use crate::change::RowKey;
 use crate::command::WaiterId;
@@ -22,7 +24,9 @@ impl Core {
         stamp: &Stamp,
     ) -> RuleResult<EvidenceOutcome> {
         Ok(match command {
-            EvidenceCommand::Demand(names) => EvidenceOutcome::Demand(self.demand_of(names, stamp)?),
+            EvidenceCommand::Demand(names, workflows) => {
+                EvidenceOutcome::Demand(self.demand_of(names, workflows.as_ref(), stamp)?)
+            }
             EvidenceCommand::Features => EvidenceOutcome::Features(self.features()),
             EvidenceCommand::Health(name) => {
                 EvidenceOutcome::Health(self.health(self.existing_reader(name)?, stamp)?)
@@ -158,14 +162,20 @@ impl Transaction<'_> {
     fn trail_with_blocker(&mut self, row: &DeliveryRow) -> RuleResult<Trail> {
         let trail = self.trail(row)?;
         let job = self.current_job(row)?;
-        let signals = job.as_ref().map(|job| self.pending_signals(job)).transpose()?;
-        let pending_signals = signals.into_iter().flatten().collect();
+        let signals = job.as_ref().map(|job| self.pending_signals(job)).transpose()?.unwrap_or_default();
+        let signal_names = |is_refused: bool| {
+            let signals = signals.iter().filter(|signal| signal.is_refused == is_refused);
+            signals.map(|signal| signal.name.clone()).collect::<BTreeSet<_>>().into_iter().collect()
+        };
         let blocker = match job {
             Some(job) if job.state() == JobState::Failed => {
                 let steps = self.caught_failures(&job)?;
                 (!steps.is_empty()).then(|| Blocker::CaughtFailures(steps.into_iter().collect()))
             }
             Some(job) if job.is_blocked() => Some(self.blocker(&job)?),
+            Some(job) if job.delivery.state == DeliveryState::Delayed && job.row.departed_at().is_some() => {
+                self.error_of_departure(&job)?.map(Blocker::Departure)
+            }
             Some(job)
                 if job.row.has_calls()
                     && job.row.suspension(&job.delivery).is_some_and(|own| own.kind != StepKind::Run) =>
@@ -202,7 +212,12 @@ impl Transaction<'_> {
             }
             None => self.core.unacked_report(row).map(Blocker::Unacked),
         };
-        Ok(Trail { blocker: blocker.map(Box::new), pending_signals, ..trail })
+        Ok(Trail {
+            blocker: blocker.map(Box::new),
+            pending_signals: signal_names(false),
+            refused_signals: signal_names(true),
+            ..trail
+        })
     }
 
     fn resolve(&mut self, row: &DeliveryRow, resolution: Resolution) -> RuleResult<bool> {

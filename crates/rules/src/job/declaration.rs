@@ -14,6 +14,7 @@ mod revisions;
 mod sources;
 mod standing;
 mod task_name;
+mod workflows;
 
 use std::collections::BTreeMap;
 
@@ -26,6 +27,7 @@ pub use self::options::{QueueOptions, Setting, SettingSet};
 pub(crate) use self::renewal::Declarers;
 use self::revisions::Revisions;
 pub(crate) use self::standing::Standing;
+pub(crate) use self::workflows::WorkflowCheck;
 use super::model::row::is_default;
 use crate::id::Sequence;
 
@@ -45,6 +47,9 @@ pub struct Declaration {
     changed_at: Sequence,
     /// What the jobs before that inherit.
     revisions: Revisions,
+    /// Whether the jobs that name none of the tasks were last declared as a workflow's.
+    #[serde(skip_serializing_if = "is_default")]
+    is_workflow: bool,
 }
 
 /// A task that shares its queue with others.
@@ -57,6 +62,9 @@ pub struct DeclaredTask {
     /// Whether its worker declared the queue's options, which a later release of that worker can therefore remove.
     #[serde(skip_serializing_if = "is_default")]
     owns_queue: bool,
+    /// Whether it was last declared as a workflow.
+    #[serde(skip_serializing_if = "is_default")]
+    is_workflow: bool,
     /// What its stored jobs inherit in place of options that it no longer declares. These are newer than the queue's.
     #[serde(skip_serializing_if = "is_default")]
     revisions: Revisions,

@@ -5,16 +5,20 @@
 
 mod call;
 mod carry;
+mod departure;
 mod failure;
 mod index;
 mod input;
 mod receipt;
+mod refused_signal;
+mod renewal;
 mod resume;
 mod row;
 mod scope;
 mod signal;
 mod store;
 mod suspend;
+mod workflow;
 
 use std::ops::Bound::Included;
 use std::ops::Range;
@@ -28,6 +32,7 @@ pub use resume::Resumption;
 pub use row::{Journal, StepKind, StepRow, StepState, Suspension};
 pub use signal::{NewSignal, SentAs, Signalled};
 pub use store::{NewStep, StepAction, StepStored};
+pub use workflow::{Workflow, WorkflowVersions};
 
 use super::transaction::charge::ENTRY_BYTES;
 use super::transaction::{Job, Transaction};
@@ -157,7 +162,7 @@ impl Transaction<'_> {
         if steps.len() < numbers.len() {
             self.note_damaged_journal(job);
         }
-        for step in steps.iter_mut().filter(|step| step.row.is_waiting()) {
+        for step in steps.iter_mut().filter(|step| step.row.is_waiting() && !job.keeps_pending(&step.row)) {
             if let Some(deadline) = step.row.deadline.filter(|deadline| *deadline <= elapsed) {
                 step.edit().time_out(deadline);
                 self.put_step(&Place::own(job), step);

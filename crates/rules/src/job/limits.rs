@@ -171,3 +171,15 @@ pub const LANE_JOBS_COUNTED_MAX: usize = 4 * AHEAD_MAX;
 pub const POSITION_INTERVAL: Duration = Duration::from_secs(1);
 /// The period whose starts give the estimated start of a ready job.
 pub const START_RATE_WINDOW: Duration = Duration::from_secs(300);
+/// The most workflows that a fetch or a declaration lists for one queue.
+pub const WORKFLOWS_MAX: usize = TASKS_DECLARED_MAX;
+/// How long a job that departs from its steps waits for a release that matches them.
+pub const DEPARTURE_GRACE: Duration = Duration::from_secs(600);
+/// The shortest delay between its runs in that time.
+pub const DEPARTURE_DELAY_MIN: Duration = Duration::from_secs(2);
+/// The longest such delay.
+pub const DEPARTURE_DELAY_MAX: Duration = Duration::from_secs(60);
+/// The most warnings that a job keeps, and that one report can have.
+pub const WARNINGS_MAX: usize = 5;
+/// The longest warning.
+pub const WARNING_BYTES_MAX: usize = 500;

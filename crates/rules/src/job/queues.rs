@@ -337,7 +337,9 @@ impl Core {
         let number = queue.queue.number;
         let still_holds = |why: &&JobWhy| match why {
             JobWhy::Cancelling => self.tasks.has(Task::Cancel(number)),
-            JobWhy::FilteredOut | JobWhy::WorkersOutdated(_) => queue.why == Why::Delivering,
+            JobWhy::FilteredOut | JobWhy::WorkersOutdated(_) | JobWhy::WorkflowOutdated(..) => {
+                queue.why == Why::Delivering
+            }
             JobWhy::GroupRateLimited(..) => true,
             JobWhy::KeySuspended(..) => queue.counters.delayed > 0,
             JobWhy::Stopping(..) => {

@@ -244,9 +244,16 @@ impl Core {
         search: &Search,
         stamp: &Stamp,
     ) -> RuleResult<JobOutcome> {
-        let page =
-            self.with_search(call, |core, searching| core.continue_search(call, search, searching, stamp));
-        page.map(|page| JobOutcome::Searched(Box::new(page)))
+        self.search_page(call, search, stamp).map(|page| JobOutcome::Searched(Box::new(page)))
+    }
+
+    pub(super) fn search_page(
+        &mut self,
+        call: WaiterId,
+        search: &Search,
+        stamp: &Stamp,
+    ) -> RuleResult<Searched> {
+        self.with_search(call, |core, searching| core.continue_search(call, search, searching, stamp))
     }
 
     /// Runs a call that scans, and keeps its candidates while it waits for reads.

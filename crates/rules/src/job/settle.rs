@@ -129,13 +129,22 @@ impl Transaction<'_> {
         if target.failed_step.is_some() || !target.failed_steps.is_empty() {
             job = self.supersede_steps(&job, action, target)?;
         }
+        if target.departed {
+            return self.depart(&job, output);
+        }
+        if action != JobAction::Touch {
+            job.end_departure();
+        }
         let aborts = target.abort || matches!(action, JobAction::Cancel | JobAction::Delete);
         let applied = if target.is_fenced() && !aborts {
             self.transition_by_holder(&job, action, output)?
         } else {
             self.transition(&job, action, output)?
         };
-        let has_more = target.delay.is_some() || !target.wait_for.is_empty() || target.discard_steps;
+        let has_more = target.delay.is_some()
+            || !target.wait_for.is_empty()
+            || target.discard_steps
+            || !target.steps.is_empty();
         if applied
             && has_more
             && let Some(queued) =
@@ -143,6 +152,8 @@ impl Transaction<'_> {
         {
             if target.discard_steps {
                 self.discard_steps(&queued)?;
+            } else if !target.steps.is_empty() {
+                self.renew_named(&queued, &target.steps)?;
             } else {
                 self.postpone(&queued, action, target)?;
             }
@@ -243,6 +254,7 @@ impl Transaction<'_> {
     pub(crate) fn fail(&mut self, job: &Job, error: Option<&str>) -> RuleResult<bool> {
         self.note_if_timed_out(job);
         let job = &mut job.clone();
+        job.end_departure();
         let is_refunded = self.count_failed_attempt(job, error);
         let may_retry = is_refunded || job.retry_count() < job.row.settings.retry_limit;
         if may_retry && job.row.stopping {
@@ -378,6 +390,7 @@ impl Transaction<'_> {
         let mut next = job.clone();
         let has_failed = job.state() == JobState::Failed;
         next.redeclare();
+        next.end_departure();
         let row = next.edit();
         row.behind = self.is_behind(job)?;
         row.retrying = has_failed;
@@ -392,9 +405,15 @@ impl Transaction<'_> {
             return Err(Stop::Rejected(Rejection::JobConflict(job.row.id, refusal)));
         }
         self.announce(job, None);
+        let renewed = self.renew_steps(&next, has_failed);
         let reopened = if job.row.blocking { self.reopen_as_parent(job) } else { Ok(()) };
-        let superseded = self.supersede_unreceived(&next, has_failed);
-        reopened.and(superseded).and(self.withdraw_dead_letter(job))
+        reopened.and(renewed).and(self.withdraw_dead_letter(job))
+    }
+
+    fn renew_steps(&mut self, job: &Job, has_failed: bool) -> RuleResult<()> {
+        let mut next = job.clone();
+        self.renew_unreceived(&mut next, has_failed)?;
+        if next.row == job.row { Ok(()) } else { self.replace(job, &next) }
     }
 
     /// Returns the time from which a heartbeat that is sent now counts.

@@ -7,7 +7,7 @@ use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::breaker::Streak;
 use crate::job::damage::DamagedJournals;
-use crate::job::declaration::{Declarers, LimitDeclarers, Standing};
+use crate::job::declaration::{Declarers, LimitDeclarers, Standing, WorkflowCheck};
 use crate::job::fetch::rate::named::turns::Turns;
 use crate::job::follow::line::Lines;
 use crate::job::search::Searching;
@@ -51,6 +51,7 @@ pub(crate) struct Jobs {
     pub(crate) waiters: Waiters,
     pub(crate) lines: Lines,
     pub(crate) searches: BTreeMap<WaiterId, Searching>,
+    pub(crate) workflow_checks: BTreeMap<WaiterId, WorkflowCheck>,
     /// When the environment opened, or last resumed after a stall.
     pub(crate) resumed_at: Timestamp,
     /// Why each queue's last fetch found nothing although jobs were ready.
@@ -59,6 +60,8 @@ pub(crate) struct Jobs {
     pub(crate) group_limits: BTreeMap<QueueNumber, super::GroupLimit>,
     /// The latest failures of the queues without a circuit breaker. Here a round is the number of completed jobs.
     pub(crate) unguarded: BTreeMap<QueueNumber, Streak>,
+    /// The number of warnings that each queue's jobs have stored since the environment opened.
+    pub(crate) warnings: BTreeMap<QueueNumber, u64>,
     /// The work of [`Task::Expire`].
     pub(crate) expiring: Vec<Sequence>,
     /// The work of [`Task::Undo`].
@@ -264,6 +267,7 @@ impl Core {
             self.tasks.cancel_timer(Task::Rates(queue));
             self.tasks.cancel_timer(Task::Breakers(queue));
             self.jobs.unguarded.remove(&queue);
+            self.jobs.warnings.remove(&queue);
         }
         self.recheck_fetches(queue);
         self.jobs.statistics.forget(queue);

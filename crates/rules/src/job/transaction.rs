@@ -158,6 +158,8 @@ pub(crate) enum Tally {
     Undone,
     /// A job has failed in a queue without a circuit breaker.
     Unguarded(Box<Failure>),
+    /// A job has stored a new warning.
+    Warned,
 }
 
 #[derive(Debug, Default)]
@@ -171,7 +173,7 @@ pub(crate) struct Writes {
     pub(super) cancels: BTreeMap<QueueNumber, Sequence>,
     /// The new [`JobQueueRow::breakers`] of queues.
     pub(super) breakers: BTreeMap<QueueNumber, Breakers>,
-    /// The jobs whose failures have used no retry.
+    /// The jobs whose failures or departures have used no retry.
     pub(super) refunded: Vec<JobId>,
     /// The batches that have changed and are not yet among the entries.
     pub(super) batches: BTreeMap<JobId, Arc<JobBatchRow>>,

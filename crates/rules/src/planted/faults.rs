@@ -255,6 +255,24 @@ pub enum PlantedFault {
     DamagedResultOmitted,
     /// A job fails for the damage of a redrive that was only validated, because it has got the same sequence.
     DamageFollowsSequence,
+    /// A refused signal that a wait has accepted can be accepted by another.
+    AcceptedSignalStaysRefused,
+    /// A job that has departed gives up its singleton key.
+    DepartureFreesKey,
+    /// Every departure starts a new grace period.
+    DepartureNeverFails,
+    /// A departure's grace period goes on after the job has made progress.
+    DepartureOutlastsProgress,
+    /// A retry that names a received step makes no later step optional.
+    LaterStepStaysRequired,
+    /// A workflow's job goes to a worker with a lower version.
+    LowerVersionGetsJob,
+    /// A plain retry renews a final failure that the handler has received.
+    ReceivedFailureRenewed,
+    /// A signal that a worker refuses is not stored again.
+    RefusedSignalLost,
+    /// A workflow's new step does not renew the job's attempts.
+    WorkflowAttemptsNotRenewed,
 }
 
 impl PlantedFault {
@@ -417,6 +435,19 @@ impl PlantedFault {
         Self::ForeignCursorAccepted,
         Self::RedriveLosesChunks,
         Self::ReplayedChunksDiscarded,
+    ];
+
+    /// The faults that only workflows reveal.
+    pub const WORKFLOWS: [Self; 9] = [
+        Self::AcceptedSignalStaysRefused,
+        Self::DepartureFreesKey,
+        Self::DepartureNeverFails,
+        Self::DepartureOutlastsProgress,
+        Self::LaterStepStaysRequired,
+        Self::LowerVersionGetsJob,
+        Self::ReceivedFailureRenewed,
+        Self::RefusedSignalLost,
+        Self::WorkflowAttemptsNotRenewed,
     ];
 
     /// Enables a fault on this thread, or with `None` disables it.

@@ -104,7 +104,7 @@ impl Reach {
     fn check_evidence(&self, command: &EvidenceCommand) -> Checked {
         use EvidenceCommand as C;
         match command {
-            C::Demand(queues) => self.check_all(queues),
+            C::Demand(queues, _) => self.check_all(queues),
             C::Health(queue) | C::Locate(MessageRef { queue, .. }) => self.check(queue),
             C::Features | C::Holder(_) | C::Overview(_) | C::Resolve(..) | C::Trails(_) => Ok(()),
         }

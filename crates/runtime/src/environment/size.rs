@@ -38,9 +38,13 @@ fn job_command_bytes(command: &JobCommand) -> usize {
     let job = |job: &NewJob| JOB_BYTES + text(&job.data) + text(&job.key) + trace(job);
     let report = |new: &NewReport| {
         let chunks = new.chunks.iter().map(|chunk| size_of_val(chunk) + text(&chunk.data));
-        text(&new.progress) + new.lines.iter().map(|line| line.len()).chain(chunks).sum::<usize>()
+        text(&new.progress)
+            + new.lines.iter().chain(&new.warnings).map(|line| line.len()).chain(chunks).sum::<usize>()
     };
-    let target = |own: &JobTarget| JOB_BYTES + text(&own.output) + own.report.as_deref().map_or(0, report);
+    let target = |own: &JobTarget| {
+        let steps: usize = own.steps.iter().map(|name| name.len()).sum();
+        JOB_BYTES + text(&own.output) + own.report.as_deref().map_or(0, report) + steps
+    };
     let members = |add: &AddMembers| add.jobs.iter().map(|member| job(&member.job)).sum::<usize>();
     match command {
         JobCommand::AddToBatch(_, add) => members(add),
@@ -57,9 +61,11 @@ fn job_command_bytes(command: &JobCommand) -> usize {
             })
             .sum(),
         JobCommand::CreateBatch(new, add) => job(&new.job) + members(add),
-        JobCommand::Declare(declare) => {
-            declare.queues.iter().map(|queue| (1 + queue.tasks.len()) * JOB_BYTES).sum()
-        }
+        JobCommand::Declare(declare) => declare
+            .queues
+            .iter()
+            .map(|queue| (1 + queue.tasks.len() + queue.workflows.len()) * JOB_BYTES)
+            .sum(),
         JobCommand::Flow(jobs) => jobs.iter().map(|flow| job(&flow.job)).sum(),
         JobCommand::Follow { jobs, .. } => {
             jobs.iter().map(|job| size_of_val(job) + job.queue.len() + text(&job.after)).sum()

@@ -76,6 +76,7 @@ impl From<Rejection> for ApiError {
             }
             R::SubscriptionLimit(limit) => subscription_limit(limit),
             R::SubscriptionNotFound(id) => missing(ErrorCode::SubscriptionNotFound, "subscription", id),
+            R::TaskHasSteps { queue, task, job } => task_has_steps(&queue, &task, job),
             R::TriggerAlreadyExists { id } => trigger_exists(&id),
             R::TriggerLimit { limit } => trigger_limit(limit),
             R::TriggerNotFound { of } => trigger_not_found(&of),
@@ -330,6 +331,16 @@ fn other_app(name: &str) -> ApiError {
 fn subscription_limit(limit: usize) -> ApiError {
     let detail = format!("the environment has {limit} subscriptions, which is the limit");
     ApiError::limited(ErrorCode::SubscriptionLimit, detail, limit)
+}
+
+fn task_has_steps(queue: &str, task: &str, job: JobId) -> ApiError {
+    let detail = format!(
+        "the task {task} cannot become a workflow while it has unfinished jobs with steps, such as job {job} in queue \
+         {queue}; declare the workflow under a new name, and keep the task until its jobs have drained"
+    );
+    let mut error = ApiError::field("workflows", task, detail).with_reason(Reason::TaskHasSteps);
+    error.problem.code = ErrorCode::InvalidState;
+    error
 }
 
 fn trigger_exists(id: &str) -> ApiError {

@@ -145,6 +145,9 @@ impl Details {
         text.begin(&names::JOB_WARNING_SIZE);
         self.job_queues()
             .for_each(|(labels, queue)| text.sample(&names::JOB_WARNING_SIZE, &labels, queue.warning_size));
+        text.begin(&names::JOB_WARNINGS);
+        self.job_queues()
+            .for_each(|(labels, queue)| text.sample(&names::JOB_WARNINGS, &labels, queue.job_warnings));
     }
 
     fn write_holds(&self, text: &mut Text) {
@@ -186,7 +189,7 @@ async fn count_demand(
     queues: &mut [(Box<str>, Option<u64>)],
 ) -> Option<()> {
     for (name, demand) in queues.iter_mut().filter(|(_, demand)| demand.is_none()) {
-        let request = requests::demand(vec![name.clone()]);
+        let request = requests::demand(vec![name.clone()], None);
         let answer = engine.submit(environment, request.command).await.ok()?;
         *demand = answer.read(request.reader).ok()?.ok()?.outcome.pop()?;
     }

@@ -59,6 +59,7 @@ export interface components {
             trace_context?: {
                 [key: string]: string;
             };
+            workflow?: components["schemas"]["JobWorkflow"];
         };
         HeldGroup: {
             id: string;
@@ -79,6 +80,7 @@ export interface components {
             dedup_key?: string;
             dedup_until?: string;
             delete_after: string;
+            departure_time?: string;
             error?: string;
             expire_in: string;
             finish_time?: string;
@@ -98,6 +100,7 @@ export interface components {
             on_failure?: string;
             on_failure_task?: string;
             on_parent_failure?: components["schemas"]["OnParentFailure"];
+            original_retry_limit?: number;
             output?: unknown;
             output_error?: string;
             pending_dependencies: number;
@@ -129,7 +132,9 @@ export interface components {
                 [key: string]: string;
             };
             waiting_for?: components["schemas"]["JobWait"];
+            warnings?: string[];
             worker?: string;
+            workflow?: components["schemas"]["JobWorkflow"];
         };
         JobCall: {
             child?: components["schemas"]["JobName"];
@@ -222,6 +227,7 @@ export interface components {
                     logs?: string[] | null;
                     number?: number | null;
                     progress?: unknown;
+                    warnings?: string[] | null;
                 } | null;
                 retry_count?: number | null;
             }[];
@@ -243,6 +249,7 @@ export interface components {
             jobs: {
                 abort?: boolean | null;
                 delay?: string | null;
+                departed?: boolean | null;
                 failed_step?: number | null;
                 failed_steps?: number[] | null;
                 id: string;
@@ -265,6 +272,7 @@ export interface components {
                     logs?: string[] | null;
                     number?: number | null;
                     progress?: unknown;
+                    warnings?: string[] | null;
                 } | null;
                 retry_count?: number | null;
                 timed_out?: boolean | null;
@@ -295,6 +303,7 @@ export interface components {
                     logs?: string[] | null;
                     number?: number | null;
                     progress?: unknown;
+                    warnings?: string[] | null;
                 } | null;
                 retry_count?: number | null;
             }[] | null;
@@ -321,6 +330,10 @@ export interface components {
                 id: string;
                 process_id: number;
             } | null;
+            workflows?: {
+                name: string;
+                version: number;
+            }[] | null;
         };
         JobFindInput: {
             after?: string | null;
@@ -742,7 +755,9 @@ export interface components {
             name: string;
             number: number;
             occurrence: number;
+            optional?: boolean;
             order?: number;
+            refused?: boolean;
             replay?: unknown;
             result?: unknown;
             signal_number?: number;
@@ -811,6 +826,10 @@ export interface components {
             deadline?: string;
             kind: components["schemas"]["StepKind"];
             name: string;
+        };
+        JobWorkflow: {
+            name: string;
+            version: number;
         };
         JobsAffected: {
             ids: string[];
@@ -952,6 +971,10 @@ export interface components {
                 slots?: number | null;
                 stopping?: string[] | null;
                 version?: number | null;
+                workflows?: {
+                    name: string;
+                    version: number;
+                }[] | null;
             }[];
             wait?: string | null;
             worker: {
@@ -1014,6 +1037,7 @@ export type JobSubscription = components['schemas']['JobSubscription'];
 export type JobSuperviseInput = components['schemas']['JobSuperviseInput'];
 export type JobUpdateInput = components['schemas']['JobUpdateInput'];
 export type JobWait = components['schemas']['JobWait'];
+export type JobWorkflow = components['schemas']['JobWorkflow'];
 export type JobsAffected = components['schemas']['JobsAffected'];
 export type JobsFetched = components['schemas']['JobsFetched'];
 export type JobsPurged = components['schemas']['JobsPurged'];

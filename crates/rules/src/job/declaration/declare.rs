@@ -7,8 +7,9 @@ use super::renewal::{Declarer, OPTIONS};
 use super::sources::{ANNOTATION, Configured, Sources};
 use super::{Declaration, QueueOptions, SettingSet};
 use crate::apply::RuleResult;
+use crate::command::WaiterId;
 use crate::id::QueueNumber;
-use crate::job::limits::{JOBS_MAX, NAME_BYTES_MAX, TASKS_DECLARED_MAX, TASKS_KEPT_MAX};
+use crate::job::limits::{JOBS_MAX, NAME_BYTES_MAX, TASKS_DECLARED_MAX, TASKS_KEPT_MAX, WORKFLOWS_MAX};
 use crate::job::request::check::{check_queue_name, check_text};
 use crate::job::worker::WorkerId;
 use crate::job::{JobOptions, JobOutcome, JobQueueRow, LimitSettings};
@@ -52,6 +53,8 @@ pub struct QueueDeclaration {
     pub tasks: BTreeMap<Box<str>, QueueOptions>,
     /// Whether an existing queue keeps its defaults, instead of moving to those of tasks.
     pub keep_defaults: bool,
+    /// The names of up to 2,000 workflows. One that is not among `tasks` has the queue's remaining jobs.
+    pub workflows: BTreeSet<Box<str>>,
 }
 
 /// The result of declaring one queue.
@@ -106,9 +109,11 @@ impl QueueDeclaration {
 impl Core {
     pub(in crate::job) fn declare_queues(
         &mut self,
+        call: WaiterId,
         declare: &Declare,
         stamp: &Stamp,
     ) -> RuleResult<JobOutcome> {
+        self.check_new_workflows(call, declare, stamp)?;
         let linked = self.check_declare(declare)?;
         let caller = Declarer {
             worker: declare.worker.filter(|_| declare.mode != DeclareMode::Ensure),
@@ -185,6 +190,8 @@ impl Core {
     fn check_queue_declaration(&self, queue: &QueueDeclaration) -> Result<(), Rejection> {
         check_range("tasks", queue.tasks.len(), 0, TASKS_DECLARED_MAX)?;
         queue.tasks.keys().try_for_each(|name| check_text("tasks", Some(name), NAME_BYTES_MAX))?;
+        check_range("workflows", queue.workflows.len(), 0, WORKFLOWS_MAX)?;
+        queue.workflows.iter().try_for_each(|name| check_text("workflows", Some(name), NAME_BYTES_MAX))?;
         if let Some((field, name)) = queue.links().find(|(_, name)| **name == *queue.queue) {
             return Err(Rejection::out_of_range(field, name, "another job queue"));
         }
@@ -251,6 +258,9 @@ impl Core {
         }));
         if let Some(declaration) = &mut queue.row.declaration {
             declaration.has_had_worker |= mode != DeclareMode::Ensure;
+            if mode == DeclareMode::Apply {
+                declaration.note_workflows(wanted);
+            }
         }
         if parts.contains(&OPTIONS) {
             queue.row.annotations.remove(ANNOTATION);

@@ -113,7 +113,7 @@ impl Job {
     pub(in crate::job) fn keep_given_options_of(&mut self, failed: &Self) {
         let Some(declared) = failed.row.declared else { return };
         let mut all = failed.all_options();
-        all.job.retry_limit = Some(failed.row.settings.retry_limit.saturating_sub(failed.row.retries_added));
+        all.job.retry_limit = Some(failed.row.original_retry_limit());
         if let Some(source) = &mut self.edit().source {
             source.given = Some(Box::new(all.only(failed.row.own - declared)));
         }

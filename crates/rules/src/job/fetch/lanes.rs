@@ -34,7 +34,7 @@ pub(in crate::job) struct Listing {
 }
 
 impl Job {
-    /// Returns the prefix of the job's lane, or `None` if no key, group, turn or failed step can hold it back.
+    /// Returns the prefix of the job's lane, or `None` if no key, group, turn, failed step or workflow can hold it back.
     pub(crate) fn lane(&self) -> Option<JobKey> {
         if self.row.detached {
             return None;
@@ -56,15 +56,18 @@ impl Job {
         let resumed = if self.resumes_apart() { "/resumed" } else { "" };
         let behind = if self.row.behind { "/behind" } else { "" };
         let waits = if self.row.waits_for_key { "/waits" } else { "" };
+        let workflow = self.row.workflow().map(|workflow| format!("/{}/{}", workflow.version, workflow.name));
+        let workflow = workflow.unwrap_or_default();
         let priority = self.delivery.priority;
         let lane = format_args!(
-            "{key}{separator}{id}{separator}{tier}{separator}{priority}{failed}{resumed}{behind}{waits}"
+            "{key}{separator}{id}{separator}{tier}{separator}{priority}{failed}{resumed}{behind}{waits}{workflow}"
         );
         let has_lane = one_active
             || group.is_some()
             || self.queue.fair
             || self.aside().is_some()
             || self.row.needs_current_worker()
+            || self.row.workflow().is_some()
             || self.row.behind
             || self.row.waits_for_key;
         has_lane.then(|| JobKey::named(queue, "lane", lane))

@@ -69,9 +69,7 @@ impl Job {
 
     /// Returns the limit that applies to its next start.
     fn rate_limit(&self, scope: Scope) -> Option<RateLimit> {
-        self.queue
-            .limit(scope)
-            .filter(|_| !(self.queue.skips_resumes(scope) && self.row.resumption.is_some()))
+        self.queue.limit(scope).filter(|_| !(self.queue.skips_resumes(scope) && self.only_resumes()))
     }
 }
 

@@ -170,6 +170,7 @@ pub(in crate::job) fn check_fetch(fetch: &Fetch) -> Result<(), Rejection> {
     check_span("wait", Some(fetch.wait), Span::ZERO, WAIT_MAX.into())?;
     check_span("grace", Some(fetch.grace), Span::ZERO, GRACE_MAX)?;
     check_range("min_priority", fetch.min_priority, i32::MIN, fetch.max_priority)?;
+    fetch.workflows.check()?;
     let Some(limits) = &fetch.group_limit else { return Ok(()) };
     check_range("group_limit.default", limits.default, 1, u32::MAX)?;
     limits.tiers.iter().try_for_each(|(tier, limit)| {

@@ -13,6 +13,7 @@ impl Transaction<'_> {
     pub(super) fn skips(&mut self, job: &Job, fetch: &Fetch, why: &mut Option<JobWhy>) -> RuleResult<bool> {
         Ok(self.is_past_retention(job)
             || is_in_cancelled_batch(job, why)
+            || needs_other_workflow(job, fetch, why)
             || needs_newer_worker(job, fetch, why)
             || self.is_behind_debounced_job(job, why)?
             || self.awaits_stopping_handler(job, why)?
@@ -100,6 +101,13 @@ fn is_in_cancelled_batch(job: &Job, why: &mut Option<JobWhy>) -> bool {
         *why = Some(JobWhy::Cancelling);
     }
     is_cancelled
+}
+
+fn needs_other_workflow(job: &Job, fetch: &Fetch, why: &mut Option<JobWhy>) -> bool {
+    let needed = job.row.workflow().filter(|needed| !fetch.workflows.covers(&needed.name, needed.version));
+    let Some(needed) = needed else { return false };
+    why.get_or_insert_with(|| JobWhy::WorkflowOutdated(job.row.id, needed.clone()));
+    true
 }
 
 fn needs_newer_worker(job: &Job, fetch: &Fetch, why: &mut Option<JobWhy>) -> bool {

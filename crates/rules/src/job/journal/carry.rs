@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Journal, Place, StepKind, StepView};
+use super::{Journal, Place, StepKind, StepRow, StepView};
 use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobKey, JobValue};
@@ -44,7 +44,7 @@ impl Transaction<'_> {
         if let Some(journal) = journal {
             heir.edit().journal = Some(self.copy_journal(journal, &place, &Place::own(heir))?);
             if is_dead_letter {
-                self.supersede_unreceived(heir, true)?;
+                self.renew_unreceived(heir, true)?;
             } else if job.row.root.is_none() || job.row.source.is_some() {
                 // The idempotency keys of its steps must stay the same.
                 self.set_root(job, heir);
@@ -68,7 +68,9 @@ impl Transaction<'_> {
             let result = transaction.copy_text(&from.result(number), to.result(number), row.result_bytes);
             transaction.copy_text(&from.replay(number), to.replay(number), row.long_replay_bytes).and(result)
         })?;
-        input.map(|()| Box::new(Journal { suspension: None, indexed: 0, ..journal.clone() }))
+        input.map(|()| {
+            Box::new(Journal { suspension: None, departed_at: None, indexed: 0, ..journal.clone() })
+        })
     }
 
     /// Copies a text of this size. The copy of a damaged one is damaged too.
@@ -104,7 +106,8 @@ impl Transaction<'_> {
         self.erase_step_index(job)?;
         next.journal_mut().resets = old.resets.saturating_add(1);
         for signal in signals {
-            self.append(&mut next, Arc::unwrap_or_clone(signal.row), signal.result, None);
+            let row = StepRow { is_refused: false, ..Arc::unwrap_or_clone(signal.row) };
+            self.append(&mut next, row, signal.result, None);
         }
         self.replace(job, &next)
     }

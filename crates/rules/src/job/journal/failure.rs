@@ -17,7 +17,7 @@ use crate::planted;
 pub enum AfterFailure {
     /// The step has no retries left. As [`Self::Final`], or as [`Self::Retry`] if a circuit breaker refunds the try.
     Exhausted(Option<Span>),
-    /// It is replayed until the job's steps are discarded.
+    /// It is replayed until a manual retry renews it or discards the job's steps.
     Final,
     /// It is replayed until the handler passes it on.
     Replay,
@@ -43,11 +43,11 @@ impl StepRow {
 impl Job {
     /// Returns its retry limit if the step has renewed it. A repeated write needs it too, as the first response was lost.
     pub(super) fn limit_renewed_by(&self, step: &StepRow) -> Option<u32> {
-        step.renews_retries().then_some(self.row.settings.retry_limit)
+        (step.renews_retries() || self.row.workflow().is_some()).then_some(self.row.settings.retry_limit)
     }
 
     /// Restores its original number of retries, and restarts their backoff.
-    fn renew_retries(&mut self) {
+    pub(super) fn renew_retries(&mut self) {
         let used = self.retry_count();
         let row = self.edit();
         row.add_retries(used.saturating_sub(row.retries_added));
@@ -113,6 +113,7 @@ impl Transaction<'_> {
         row.tries = row.tries.max(failure.tries.saturating_add(1));
         row.failed_attempt = failure.failed_attempt;
         let mut next = job.clone();
+        next.note_new_step();
         if !row.is_failure() {
             self.count_success(job);
             next.edit().failed_round = None;
@@ -192,25 +193,5 @@ impl Transaction<'_> {
         };
         let steps = self.steps_at(&Place::own(job), 0..job.journal_length())?;
         Ok(steps.iter().filter(|step| is_caught(&step.row)).map(|step| step.row.name.clone()).collect())
-    }
-
-    /// Lets a job that runs again repeat the failed calls on which no step depends, and after a failure such timeouts too.
-    pub(in crate::job) fn supersede_unreceived(&mut self, job: &Job, has_failed: bool) -> RuleResult<()> {
-        if !has_failed && !job.row.has_calls() {
-            return Ok(());
-        }
-        for mut step in self.steps_of(job)? {
-            let is_repeated = match step.row.state {
-                StepState::Failed => step.row.kind == StepKind::Call,
-                StepState::TimedOut => has_failed,
-                _ => false,
-            };
-            let is_unreceived = is_repeated && step.row.order == Some(0);
-            if is_unreceived && !step.row.superseded && !planted!(TimeoutSurvivesRetry) {
-                step.edit().superseded = true;
-                self.put_step(&Place::own(job), &step);
-            }
-        }
-        Ok(())
     }
 }

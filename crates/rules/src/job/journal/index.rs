@@ -19,7 +19,7 @@ const UNINDEXED_MAX: usize = 16;
 /// A search among the steps with one name.
 #[derive(Clone, Copy)]
 pub(super) enum Wanted<'a> {
-    /// The pending step with the lowest occurrence.
+    /// The pending step with the lowest occurrence, except refused signals.
     FirstPending(StepKind),
     /// The signal with this idempotency key.
     Keyed(&'a str),
@@ -64,7 +64,7 @@ impl Job {
             kind => vec![key(Wanted::Occurrence(kind, step.occurrence))],
         };
         keys.extend(step.idempotency_key.as_deref().map(Wanted::Keyed).map(key));
-        if step.is_pending() && matches!(step.kind, StepKind::Signal | StepKind::Wait) {
+        if step.is_in_line() && matches!(step.kind, StepKind::Signal | StepKind::Wait) {
             keys.push(self.pending_key(step));
         }
         keys
@@ -115,7 +115,7 @@ impl Transaction<'_> {
             for (key, step) in self
                 .each(page, |transaction, (key, entry)| Ok((key, transaction.indexed_step(job, &entry)?)))?
             {
-                if step.as_ref().is_some_and(|step| step.row.is_pending()) {
+                if step.as_ref().is_some_and(|step| step.row.is_in_line()) {
                     return Ok(step);
                 }
                 self.put(key, None);

@@ -1,5 +1,5 @@
-//! Records that the handler has received a sleep or a wait, or cancels one. A receipt stands, while a cancelled
-//! wait can be reopened.
+//! Records that the handler has received an outcome that was stored earlier, or cancels a sleep or a wait. A receipt
+//! stands, while a cancelled wait can be reopened.
 
 use super::{NewStep, Place, StepAction, StepKind, StepRow, StepState, StepStored, StepView};
 use crate::apply::RuleResult;
@@ -16,12 +16,19 @@ impl Transaction<'_> {
                 new.name
             )));
         };
-        let is_open = matches!(step.row.kind, StepKind::Call | StepKind::Sleep | StepKind::Wait)
+        let kind = step.row.kind;
+        let is_open = matches!(kind, StepKind::Call | StepKind::Sleep | StepKind::Wait)
             && !step.row.superseded
             && (step.row.order.unwrap_or_default() == 0 || planted!(ReceiptOverwritten));
+        let is_unreceived_failure = step.row.is_final && step.row.order == Some(0);
         match new.action {
             StepAction::Cancel(_) if is_open => self.cancel_wait(job, step),
             StepAction::Receive(_) if is_open && !step.row.is_pending() => self.receive(job, &step, new),
+            StepAction::Receive(_) if is_unreceived_failure => self.receive(job, &step, new),
+            StepAction::AcceptSignal { signal, .. } if is_open && kind == StepKind::Wait => {
+                self.accept_signal(job, step, signal, new)
+            }
+            StepAction::RefuseSignal { signal, .. } if is_open => self.refuse_signal(job, step, signal),
             StepAction::Read(_) if self.is_ending_call(job, &step.row)? => {
                 // A handler that is running polls its calls, and has to wait as a suspended one does.
                 step.edit().state = StepState::Pending;
@@ -35,6 +42,7 @@ impl Transaction<'_> {
     fn receive(&mut self, job: &Job, old: &StepView, new: &NewStep) -> RuleResult<StepStored> {
         let mut step = old.clone();
         step.edit().order = new.order;
+        step.edit().is_optional = false;
         if new.replay.is_some() {
             step.long_replay = step.edit().set_replay(new.replay.as_ref());
         }
@@ -72,29 +80,42 @@ impl Transaction<'_> {
         mut step: StepView,
         signal: Option<StepView>,
     ) -> RuleResult<StepStored> {
-        let place = Place::own(job);
         let row = step.edit();
         row.started_at = cancelled.started_at;
         if !planted!(ReopenedWaitRestarts) {
             row.deadline = cancelled.deadline;
         }
         row.timed_out_at = cancelled.timed_out_at;
+        let mut next = job.clone();
+        self.rewrite(&mut next, cancelled, &step);
+        step.long_replay = None;
+        self.continue_wait(job, &mut step, signal)?;
+        self.replace(job, &next).map(|()| StepStored::Stored(step, None))
+    }
+
+    /// Writes a sleep or wait that is pending again. It takes the signal if that came in time, and otherwise ends if its
+    /// deadline has passed.
+    pub(super) fn continue_wait(
+        &mut self,
+        job: &Job,
+        step: &mut StepView,
+        signal: Option<StepView>,
+    ) -> RuleResult<()> {
+        let place = Place::own(job);
+        let row = &step.row;
         let elapsed = self.core.elapsed_to(self.now);
         let passed = row.timed_out_at.or(row.deadline.filter(|deadline| *deadline <= elapsed));
         let signal = signal.filter(|signal| passed.is_none_or(|deadline| signal.row.started_at < deadline));
         let signal = signal.map(|signal| self.with_result(job, signal)).transpose()?;
-        let mut next = job.clone();
-        self.rewrite(&mut next, cancelled, &step);
-        step.long_replay = None;
         if let Some(signal) = signal {
-            self.deliver(&place, signal, &mut step);
+            self.deliver(&place, signal, step);
             step.edit().complete(passed.unwrap_or(self.now));
         } else if let Some(deadline) = passed {
             step.edit().time_out(deadline);
         } else if step.row.kind == StepKind::Wait {
-            self.index_as_pending(job, &step);
+            self.index_as_pending(job, step);
         }
-        self.put_step(&place, &step);
-        self.replace(job, &next).map(|()| StepStored::Stored(step, None))
+        self.put_step(&place, step);
+        Ok(())
     }
 }

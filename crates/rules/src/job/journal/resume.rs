@@ -49,9 +49,10 @@ impl DeliveryRow {
 impl Job {
     /// Notes that its next run continues this attempt.
     pub(in crate::job) fn await_resumption(&mut self) {
-        let is_apart = self.queue.rate_skips_resumes
-            || self.queue.group_rate_skips_resumes
-            || self.queue.limit.is_some();
+        let queue = &self.queue;
+        let may_skip_limit =
+            queue.rate_skips_resumes || queue.group_rate_skips_resumes || queue.limit.is_some();
+        let is_apart = may_skip_limit && !self.row.has_step_to_retry();
         self.edit().resumption = Some(if is_apart { Resumption::Apart } else { Resumption::InLine });
     }
 
@@ -59,6 +60,11 @@ impl Job {
         if self.row.resumption.is_some() {
             self.edit().resumption = None;
         }
+    }
+
+    /// Returns whether its next run is one that a limit can ignore. A workflow's retry of a step counts as a start.
+    pub(in crate::job) fn only_resumes(&self) -> bool {
+        self.row.resumption.is_some() && !self.row.has_step_to_retry()
     }
 
     pub(in crate::job) fn resumes_apart(&self) -> bool {

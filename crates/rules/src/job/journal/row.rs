@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::id::LeaseGeneration;
 use crate::job::limits::{
     JOURNAL_BYTES_MAX, JOURNAL_STEPS_MAX, OUTPUT_BYTES_MAX, REPLAY_BYTES_MAX, STEP_OVERHEAD_BYTES,
 };
 use crate::job::model::row::is_default;
-use crate::job::{CallProgress, JobRow, Source, Span};
+use crate::job::{CallProgress, JobRow, Source, Span, Workflow};
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
 
@@ -54,6 +55,15 @@ pub struct Journal {
     /// How often the steps have been discarded.
     #[serde(skip_serializing_if = "is_default")]
     pub resets: u32,
+    /// The workflow that stored the first step, or `None` if a task did.
+    #[serde(skip_serializing_if = "is_default")]
+    pub workflow: Option<Workflow>,
+    /// How many of a workflow's steps have failed and will be tried again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub steps_to_retry: u32,
+    /// The time of the first of the job's consecutive departures.
+    #[serde(skip_serializing_if = "is_default")]
+    pub departed_at: Option<Timestamp>,
     /// The last suspension since the job was leased. [`JobRow::suspension`] tells whether it still applies.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::job) suspension: Option<Suspension>,
@@ -93,6 +103,7 @@ impl Journal {
         self.bytes += step.size_bytes();
         self.outcome_bytes += step.call.as_deref().map_or(0, CallProgress::counted_bytes);
         self.has_long_replays |= step.long_replay_bytes > 0;
+        self.steps_to_retry += u32::from(self.will_retry(step));
         if let Some(count) = self.count_of(step) {
             *count += 1;
         }
@@ -100,11 +111,16 @@ impl Journal {
 
     pub(super) fn discount(&mut self, step: &StepRow) {
         self.bytes -= step.size_bytes();
+        self.steps_to_retry -= u32::from(self.will_retry(step));
         self.outcome_bytes =
             self.outcome_bytes.saturating_sub(step.call.as_deref().map_or(0, CallProgress::counted_bytes));
         if let Some(count) = self.count_of(step) {
             *count -= 1;
         }
+    }
+
+    fn will_retry(&self, step: &StepRow) -> bool {
+        self.workflow.is_some() && step.is_failure() && !step.is_final && !step.is_optional
     }
 
     /// A failure with a retry delay is binding until the step runs again, because a deadline passes without a write
@@ -219,7 +235,7 @@ pub struct StepRow {
     /// How many of those tries do not count, because a circuit breaker was open.
     #[serde(skip_serializing_if = "is_default")]
     pub tries_refunded: u32,
-    /// Whether it is a failure that cannot be superseded.
+    /// Whether it is a failure that only a manual retry can supersede.
     #[serde(skip_serializing_if = "is_default")]
     pub is_final: bool,
     /// Whether one of its tries has failed an attempt of the job.
@@ -228,6 +244,15 @@ pub struct StepRow {
     /// The number of the signal that a wait has taken, and when that was sent. Version 0.4 did not record this.
     #[serde(skip_serializing_if = "is_default")]
     pub signal: Option<(u32, Timestamp)>,
+    /// The lease for which a retry stays pending even after its deadline.
+    #[serde(skip_serializing_if = "is_default")]
+    pub held_for: Option<LeaseGeneration>,
+    /// Whether a run may omit it, because a manual retry has named a step that came before it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_optional: bool,
+    /// Whether it is a pending signal that a worker's schema has refused.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_refused: bool,
     /// The progress of a call.
     #[serde(skip_serializing_if = "is_default")]
     pub call: Option<Box<CallProgress>>,
@@ -275,6 +300,16 @@ impl StepRow {
         self.state == StepState::Pending
     }
 
+    /// Returns whether it is pending, and is not a signal that waits pass over.
+    pub(super) fn is_in_line(&self) -> bool {
+        self.is_pending() && !self.is_refused
+    }
+
+    /// Returns whether it is a signal that a wait with this name would take.
+    pub(super) fn is_next_signal(&self, name: &str) -> bool {
+        self.is(StepKind::Signal, name) && self.is_in_line()
+    }
+
     /// Returns whether it is a sleep, a wait or a retry delay that has not ended.
     pub(super) fn is_waiting(&self) -> bool {
         self.is_pending() && self.kind != StepKind::Signal
@@ -314,6 +349,12 @@ impl JobRow {
     /// Returns whether it has a step on which its next run builds.
     pub(in crate::job) fn has_progress(&self) -> bool {
         self.journal.as_ref().is_some_and(|journal| self.step_count() > journal.lapsed_failures)
+    }
+
+    /// Returns its retry limit before manual retries and steps raised it.
+    #[must_use]
+    pub fn original_retry_limit(&self) -> u32 {
+        self.settings.retry_limit.saturating_sub(self.retries_added)
     }
 
     /// Returns whether a worker has stored its parsed input.

@@ -1,6 +1,6 @@
-//! Signals. Whichever of a signal and its wait is stored second pairs the two, so no name ever has both pending.
+//! Signals. Whichever of a signal and its wait is stored second pairs the two, so no name ever has both pending,
+//! unless the signal was refused.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -176,21 +176,37 @@ impl Transaction<'_> {
         }
     }
 
-    /// Returns the distinct names of the signals that no wait has taken.
-    pub(crate) fn pending_signals(&mut self, job: &Job) -> RuleResult<BTreeSet<Box<str>>> {
+    /// Returns the signals that no wait has taken.
+    pub(crate) fn pending_signals(&mut self, job: &Job) -> RuleResult<Vec<Arc<StepRow>>> {
         let journal = job.row.journal.as_ref().filter(|journal| journal.signals > 0);
         let steps = self.steps_at(&Place::own(job), 0..journal.map_or(0, |journal| journal.length))?;
-        let pending = steps.iter().filter(|step| step.row.kind == StepKind::Signal && step.row.is_pending());
-        Ok(pending.map(|step| step.row.name.clone()).collect())
+        let rows = steps.into_iter().map(|step| step.row);
+        Ok(rows.filter(|row| row.kind == StepKind::Signal && row.is_pending()).collect())
     }
 
     /// Takes a wait's signal back, and gives it to the next wait if there is one. The caller writes `wait`.
     pub(super) fn return_signal(&mut self, job: &Job, wait: &mut StepView) -> RuleResult<()> {
         let place = Place::own(job);
-        let data = self.journal_text_to_copy(job, &place.result(wait.number), wait.row.result_bytes);
         let others = self.candidate_steps(job, &wait.row.name, &[Some(Wanted::FirstPending(StepKind::Wait))]);
-        let Some(mut signal) = self.signal_of(job, &wait.row)? else { return Ok(()) };
-        let next_wait = first_pending_wait(others?, &wait.row.name);
+        let Some(signal) = self.take_signal_back(job, wait)? else { return Ok(()) };
+        if let Some(mut next_wait) = first_pending_wait(others?, &wait.row.name) {
+            self.deliver(&place, signal, &mut next_wait);
+        } else {
+            self.put_step(&place, &signal);
+            self.index_as_pending(job, &signal);
+        }
+        Ok(())
+    }
+
+    /// Moves a wait's data back to its signal, and returns that as pending. The caller writes both.
+    pub(super) fn take_signal_back(
+        &mut self,
+        job: &Job,
+        wait: &mut StepView,
+    ) -> RuleResult<Option<StepView>> {
+        let place = Place::own(job);
+        let data = self.journal_text_to_copy(job, &place.result(wait.number), wait.row.result_bytes);
+        let Some(mut signal) = self.signal_of(job, &wait.row)? else { return Ok(None) };
         signal.result = data?;
         let row = signal.edit();
         row.state = StepState::Pending;
@@ -198,13 +214,7 @@ impl Transaction<'_> {
         row.result_bytes = std::mem::take(&mut wait.edit().result_bytes);
         wait.edit().signal = None;
         self.put(place.result(wait.number), None);
-        if let Some(mut next_wait) = next_wait {
-            self.deliver(&place, signal, &mut next_wait);
-        } else {
-            self.put_step(&place, &signal);
-            self.index_as_pending(job, &signal);
-        }
-        Ok(())
+        Ok(Some(signal))
     }
 
     fn signal_of(&mut self, job: &Job, wait: &StepRow) -> RuleResult<Option<StepView>> {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::index::Wanted;
-use super::{AfterFailure, Place, StepKind, StepRow, StepState, StepView};
+use super::{AfterFailure, Place, StepKind, StepRow, StepState, StepView, Workflow};
 use crate::apply::{RuleResult, Stop};
 use crate::id::LeaseGeneration;
 use crate::job::limits::{NAME_BYTES_MAX, PAGE_BYTES, SPAN_MAX, STEPS_LOADED_BYTES_MAX};
@@ -18,6 +18,13 @@ use crate::time::Timestamp;
 /// What a [`NewStep`] does. Those with a number address a stored step, and never create one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum StepAction {
+    /// Gives a refused signal to a wait whose outcome the handler has not received.
+    AcceptSignal {
+        /// The wait's number.
+        wait: u32,
+        /// The signal's number.
+        signal: u32,
+    },
     /// Ends a sleep or a wait whose outcome the handler has not received.
     Cancel(u32),
     /// Stores a failed try of a run.
@@ -31,8 +38,15 @@ pub enum StepAction {
     Input,
     /// Reads a step.
     Read(u32),
-    /// Records the `order` in which the handler received an ended sleep or wait.
+    /// Records the `order` in which the handler received an ended sleep, wait or call, or a final failure.
     Receive(u32),
+    /// Takes a signal back from a wait whose outcome the handler has not received, and marks it as refused.
+    RefuseSignal {
+        /// The wait's number.
+        wait: u32,
+        /// The signal's number.
+        signal: u32,
+    },
     /// Stores a run that succeeded, or starts a sleep or a wait.
     #[default]
     Store,
@@ -63,12 +77,14 @@ pub struct NewStep {
     pub replay: Option<Arc<str>>,
     /// See [`JobTarget::outage`].
     pub outage: Option<bool>,
+    /// The workflow that writes it, which the job keeps if this is its first step. Default: a task.
+    pub workflow: Option<Workflow>,
 }
 
 /// The outcome for one [`NewStep`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StepStored {
-    /// Nothing was written. A success that has renewed the job's retries comes with the job's retry limit.
+    /// Nothing was written. A step that has renewed the job's retries comes with the job's retry limit.
     Found(StepView, Option<u32>),
     /// The job already has an input.
     InputFound,
@@ -95,6 +111,7 @@ impl NewStep {
     }
 
     fn check(&self) -> Result<(), Rejection> {
+        self.workflow.iter().try_for_each(Workflow::check)?;
         match self.action {
             StepAction::Fail { .. } if self.kind != StepKind::Run => {
                 return Err(Rejection::out_of_range("error", "set", "none, unless the kind is run"));
@@ -164,10 +181,15 @@ impl Transaction<'_> {
         else {
             return Ok(StepStored::Stale);
         };
+        if let Some(reason) = job.workflow_refusal(new.workflow.as_ref()) {
+            return Ok(new.refused(&reason));
+        }
         let stored = match new.action {
-            StepAction::Cancel(number) | StepAction::Read(number) | StepAction::Receive(number) => {
-                self.address_step(&job, number, new)
-            }
+            StepAction::AcceptSignal { wait: number, .. }
+            | StepAction::Cancel(number)
+            | StepAction::Read(number)
+            | StepAction::Receive(number)
+            | StepAction::RefuseSignal { wait: number, .. } => self.address_step(&job, number, new),
             StepAction::Fail { .. } | StepAction::Store => self.store_by_name(&job, new),
             StepAction::Input => self.store_input(&job, new),
         };
@@ -226,11 +248,12 @@ impl Transaction<'_> {
             return Ok(new.refused(&reason));
         }
         let mut next = job.clone();
+        next.join_workflow(new.workflow.as_ref());
         self.count_try(&mut next, &mut row, new);
+        next.hold_retry_for_limits(&mut row, self.now);
         let long_replay = long_replay.filter(|_| row.long_replay_bytes > 0);
-        let signal = steps.iter().find(|step| {
-            new.kind == StepKind::Wait && step.row.is(StepKind::Signal, &new.name) && step.row.is_pending()
-        });
+        let signal =
+            steps.iter().find(|step| new.kind == StepKind::Wait && step.row.is_next_signal(&new.name));
         let signal = signal.filter(|_| !planted!(EarlySignalMissed)).cloned();
         if let Some(old) = stored {
             let step =
@@ -245,15 +268,19 @@ impl Transaction<'_> {
             self.count_step_success(job, &row);
         }
         self.extend_index(&mut next)?;
+        next.note_new_step();
         let appended = self.append(&mut next, row, new.result.clone(), long_replay);
         let mut step = StepView { result: None, long_replay: None, ..appended };
         if let Some(signal) = signal {
             self.deliver(&place, signal, &mut step);
-        } else if step.row.deadline.is_some_and(|deadline| deadline <= self.now) {
+        } else if step.row.deadline.is_some_and(|deadline| deadline <= self.now)
+            && !job.keeps_pending(&step.row)
+        {
             step.edit().time_out(self.now);
             self.put_step(&place, &step);
         }
-        self.replace(job, &next).map(|()| StepStored::Stored(step, None))
+        let retry_limit = next.limit_renewed_by(&step.row);
+        self.replace(job, &next).map(|()| StepStored::Stored(step, retry_limit))
     }
 
     fn step_row(&self, job: &Job, new: &NewStep, stored: Option<&StepView>) -> StepRow {

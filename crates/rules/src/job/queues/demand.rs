@@ -13,7 +13,7 @@ use crate::job::fetch::rate::named::Rooms;
 use crate::job::limits::JOBS_MAX;
 use crate::job::request::check::check_count;
 use crate::job::transaction::Transaction;
-use crate::job::{GroupCounts, IndexKey, JobIndex, JobKey, JobQueueRow, Policy};
+use crate::job::{GroupCounts, IndexKey, JobIndex, JobKey, JobQueueRow, Policy, WorkflowVersions};
 use crate::queue::CountersRow;
 use crate::queue::state::QueueState;
 use crate::stamp::Stamp;
@@ -27,14 +27,20 @@ impl JobQueueRow {
 
 impl Core {
     /// Returns the demand of each named queue or group, or `None` for one that does not exist. Queues that share a limit
-    /// take its room in that order.
-    pub(crate) fn demand_of(&self, names: &[Box<str>], stamp: &Stamp) -> RuleResult<Vec<Option<u64>>> {
+    /// take its room in that order. With `workflows`, it omits the ready jobs that workers with those cannot take.
+    pub(crate) fn demand_of(
+        &self,
+        names: &[Box<str>],
+        workflows: Option<&WorkflowVersions>,
+        stamp: &Stamp,
+    ) -> RuleResult<Vec<Option<u64>>> {
         check_count("queues", names.len())?;
+        workflows.map_or(Ok(()), WorkflowVersions::check)?;
         let queues = names.iter().map(|name| self.queues.get(&self.existing_reader(name).ok()?));
         self.rehearse(stamp, |transaction| {
             let mut rooms = Rooms::default();
             transaction.each(queues, |transaction, queue| {
-                queue.map(|queue| transaction.demand(queue, &mut rooms)).transpose()
+                queue.map(|queue| transaction.demand(queue, workflows, &mut rooms)).transpose()
             })
         })
     }
@@ -65,13 +71,21 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    fn demand(&mut self, queue: &QueueState, rooms: &mut Rooms) -> RuleResult<u64> {
+    fn demand(
+        &mut self,
+        queue: &QueueState,
+        workflows: Option<&WorkflowVersions>,
+        rooms: &mut Rooms,
+    ) -> RuleResult<u64> {
         let core = self.core;
         let counters = self.core.counters_of(queue);
         let most = core.within_concurrency(queue, &counters);
         let Some(row) = core.jobs.queues.get(&queue.number()).filter(|_| most > 0) else {
             return Ok(counters.leased + most);
         };
+        let for_others =
+            workflows.map_or(Ok(0), |workflows| self.ready_for_other_workers(row.queue, workflows))?;
+        let most = most.min(counters.ready.saturating_sub(for_others));
         let startable = if row.runs_one_per_key() {
             self.free_keys(row)?
         } else if row.group_rate_limit.is_some()

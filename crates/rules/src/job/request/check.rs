@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::job::limits::{
-    COPIED_BYTES_MAX, COST_MAX, DATA_BYTES_MAX, JOBS_MAX, KEY_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX,
-    OUTPUT_BYTES_MAX, OUTPUT_ERROR_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX, TIERS_MAX, TRACE_BYTES_MAX,
-    TRACE_ENTRIES_MAX, TRACE_KEY_BYTES_MAX, WEIGHT_MAX,
+    COPIED_BYTES_MAX, COST_MAX, DATA_BYTES_MAX, JOBS_MAX, JOURNAL_STEPS_MAX, KEY_BYTES_MAX, LEASE_MAX,
+    NAME_BYTES_MAX, OUTPUT_BYTES_MAX, OUTPUT_ERROR_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX, TIERS_MAX,
+    TRACE_BYTES_MAX, TRACE_ENTRIES_MAX, TRACE_KEY_BYTES_MAX, WEIGHT_MAX,
 };
 use crate::job::{
     JobAction, JobGroup, JobKey, JobOptions, JobQueueChange, JobQueueRow, JobTarget, NewJob, Policy, Span,
@@ -196,7 +196,21 @@ pub(in crate::job) fn check_target(action: JobAction, target: &JobTarget) -> Res
             "false, unless the job is retried or resumed",
         ));
     }
-    check_span("delay", target.delay, Span::ZERO, SPAN_MAX)
+    check_span("delay", target.delay, Span::ZERO, SPAN_MAX)?;
+    check_workflow_options(action, target)
+}
+
+fn check_workflow_options(action: JobAction, target: &JobTarget) -> Result<(), Rejection> {
+    let fails = matches!(action, JobAction::Fail | JobAction::FailTerminal);
+    if target.departed && !(fails && target.is_fenced() && !target.abort) {
+        let limit = "false, unless the job fails with a fence and without abort";
+        return Err(Rejection::out_of_range("departed", true, limit));
+    }
+    if !target.steps.is_empty() && (action != JobAction::Retry || target.discard_steps) {
+        let limit = "none, unless the job is retried without discard_steps";
+        return Err(Rejection::out_of_range("steps", "set", limit));
+    }
+    check_range("steps", target.steps.len(), 0, JOURNAL_STEPS_MAX as usize)
 }
 
 pub(in crate::job) fn check_start(start: Option<StartTime>, now: Timestamp) -> Result<(), Rejection> {

@@ -11,7 +11,7 @@ use crate::job::worker::Worker;
 use crate::job::{
     AddMembers, ChildQuery, CircuitBreaker, Declare, ExternalBatch, FollowedJob, JobEdit, JobGroup, JobId,
     JobOptions, JobState, LimitSettings, NewBatch, NewCall, NewReport, NewSchedule, NewSignal, NewStep,
-    OnParentFailure, Policy, RateLimit, Search, SettingSet, Span,
+    OnParentFailure, Policy, RateLimit, Search, SettingSet, Span, WorkflowVersions,
 };
 use crate::time::Timestamp;
 
@@ -351,6 +351,9 @@ pub struct Fetch {
     pub replays_failures: bool,
     /// Whether a fetch that a rate limit leaves empty returns [`crate::job::JobOutcome::Limited`]. Default: `false`.
     pub reports_limit: bool,
+    /// The workflows that the worker runs. It gets no job that another workflow or a higher version has started.
+    /// Default: none.
+    pub workflows: WorkflowVersions,
 }
 
 impl Default for Fetch {
@@ -370,6 +373,7 @@ impl Default for Fetch {
             ignores_cancellations: false,
             replays_failures: false,
             reports_limit: false,
+            workflows: WorkflowVersions::default(),
         }
     }
 }
@@ -442,6 +446,11 @@ pub struct JobTarget {
     pub report: Option<Box<NewReport>>,
     /// Whether a job that is retried or resumed runs its steps again.
     pub discard_steps: bool,
+    /// The names of the failed or timed-out steps that a job which is retried runs again; at most 1,000.
+    pub steps: Vec<Box<str>>,
+    /// Whether a fenced failure is a run that did not repeat the job's stored steps. For ten minutes the job is then
+    /// released, and after that it fails for good.
+    pub departed: bool,
 }
 
 impl JobTarget {

@@ -76,7 +76,7 @@ impl Core {
             C::CreateQueue { queue, policy, settings } => {
                 self.create_job_queue(queue, *policy, settings, stamp)
             }
-            C::Declare(declare) => self.declare_queues(declare, stamp),
+            C::Declare(declare) => self.declare_queues(id, declare, stamp),
             C::DeleteLimit(name) => self.delete_limit(name),
             C::DeleteSchedule { queue, key } => self.delete_schedule(queue, key, stamp),
             C::Fetch(queue, fetch) => return self.begin_fetch(id, queue, fetch, stamp).map(|()| None),

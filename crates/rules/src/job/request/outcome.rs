@@ -332,4 +332,6 @@ pub enum JobWhy {
     WorkersStuck(u64, u64, Box<str>, JobId),
     /// A circuit breaker is open, or has no room while it recovers.
     Breaker(Box<BreakerView>),
+    /// This job needs at least this version of a workflow, which the last worker that asked does not run.
+    WorkflowOutdated(JobId, crate::job::Workflow),
 }

@@ -127,6 +127,7 @@ impl Core {
             Tally::TimedOut(worker, job) => self.note_timed_out(&worker, (number, job)),
             Tally::Undone => counters.total_undone += 1,
             Tally::Unguarded(failure) => self.note_unguarded(number, &failure),
+            Tally::Warned => *self.jobs.warnings.entry(number).or_default() += 1,
         }
     }
 }

@@ -16,6 +16,9 @@ use crate::queue::{DeliveryRow, DeliveryState};
 /// An index entry, with the reason for refusing a second job if it is unique.
 type Entry = (JobKey, Option<RefusalReason>);
 
+/// The value and key of a count.
+type Count = (u64, JobKey);
+
 impl Job {
     pub(crate) fn key(&self) -> &str {
         self.row.key.as_deref().unwrap_or_default()
@@ -136,22 +139,21 @@ impl Transaction<'_> {
         let before = old.map(Job::entries).unwrap_or_default();
         let after = new.map(Job::entries).unwrap_or_default();
         let added = after.iter().filter(|entry| !before.contains(entry));
-        // All five are attempted before any miss is returned, so that one read serves them.
+        // All six are attempted before any miss is returned, so that one read serves them.
         let conflicts = self.each(added, |transaction, entry| transaction.conflict(job, entry));
         let waiter = new.map_or(Ok(None), |new| self.earlier_waiter(old, new));
-        let counts = self.each([old, new], |transaction, job| {
-            job.and_then(Job::counted_in).map(|key| Ok((transaction.count(&key)?, key))).transpose()
-        });
+        let counts = self.read_counts([old, new], Job::counted_in);
+        let workflow_counts = self.read_counts([old, new], Job::workflow_count);
         let groups = self.recount_groups(&job.queue, old, new);
         let lanes = self.touched_lanes(old, new);
         if let Some(conflict) = conflicts?.into_iter().flatten().next().or(waiter?) {
             return Ok(Some(conflict));
         }
-        let counts = counts?;
+        let counts = [counts?, workflow_counts?];
         let groups = groups?;
         let lanes = lanes?;
         groups.into_iter().for_each(|(key, value)| self.put(key, value));
-        if let [from, to] = &counts[..] {
+        for [from, to] in &counts {
             self.move_count(from.as_ref(), to.as_ref());
         }
         let moved = old.map(Job::reference) != new.map(Job::reference);
@@ -210,7 +212,19 @@ impl Transaction<'_> {
         Ok(self.row(other)?.map(|row| Refusal { reason, existing: row.id }))
     }
 
-    fn move_count(&mut self, from: Option<&(u64, JobKey)>, to: Option<&(u64, JobKey)>) {
+    /// Returns the count that includes a job before a change, and the one that includes it afterwards.
+    fn read_counts(
+        &mut self,
+        jobs: [Option<&Job>; 2],
+        key_of: fn(&Job) -> Option<JobKey>,
+    ) -> RuleResult<[Option<Count>; 2]> {
+        let [from, to] = jobs.map(|job| {
+            job.and_then(key_of).map(|key| self.count(&key).map(|count| (count, key))).transpose()
+        });
+        Ok([from?, to?])
+    }
+
+    fn move_count(&mut self, from: Option<&Count>, to: Option<&Count>) {
         if from == to {
             return;
         }

@@ -1,4 +1,4 @@
-//! The progress and log of a job, which are one bounded entry. Its JSON is part of the storage format.
+//! The progress, log and warnings of a job, which are one bounded entry. Its JSON is part of the storage format.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use crate::evidence::truncated;
 use crate::id::LeaseGeneration;
 use crate::job::limits::{
     LOG_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, PROGRESS_BYTES_MAX, STREAM_BYTES_MAX,
-    STREAM_CHUNKS_MAX, STREAM_TOTAL_BYTES_MAX,
+    STREAM_CHUNKS_MAX, STREAM_TOTAL_BYTES_MAX, WARNING_BYTES_MAX, WARNINGS_MAX,
 };
 use crate::job::request::check::check_bytes;
-use crate::job::transaction::{Job, Transaction};
+use crate::job::transaction::{Job, Tally, Transaction};
 use crate::job::{JobId, JobOutcome, JobQueueRow, JobState, JobValue, NewChunk};
 use crate::outcome::Rejection;
 use crate::planted;
@@ -37,11 +37,17 @@ pub struct NewReport {
     pub dropped: u64,
     /// The chunks to append to the job's stream; at most 1,000. They need `number`.
     pub chunks: Vec<NewChunk>,
+    /// Warnings about the handler's use of steps; at most 5, of at most 500 bytes each.
+    pub warnings: Vec<Box<str>>,
 }
 
 impl NewReport {
     fn has_only_chunks(&self) -> bool {
-        !self.chunks.is_empty() && self.progress.is_none() && self.lines.is_empty() && self.dropped == 0
+        !self.chunks.is_empty()
+            && self.progress.is_none()
+            && self.lines.is_empty()
+            && self.dropped == 0
+            && self.warnings.is_empty()
     }
 
     fn of_full_stream(job: &Job) -> Self {
@@ -66,6 +72,9 @@ pub struct JobReport {
     pub lines: VecDeque<LogLine>,
     /// The number of lines that were not kept.
     pub dropped: u64,
+    /// The first 5 distinct warnings.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Box<str>>,
     /// The lease and number of the last report that had one.
     last: (LeaseGeneration, u64),
 }
@@ -86,7 +95,8 @@ impl JobReport {
     /// Returns its approximate size in memory.
     pub(in crate::job) fn size_bytes(&self) -> usize {
         let lines: usize = self.lines.iter().map(|line| size_of::<LogLine>() + line.text.len()).sum();
-        size_of::<Self>() + self.progress.as_deref().map_or(0, str::len) + lines
+        let warnings: usize = self.warnings.iter().map(|warning| warning.len()).sum();
+        size_of::<Self>() + self.progress.as_deref().map_or(0, str::len) + lines + warnings
     }
 
     fn add(&mut self, new: &NewReport, attempt: u32, at: Timestamp) {
@@ -94,6 +104,11 @@ impl JobReport {
         self.progress = new.progress.clone().or(self.progress.take());
         self.lines.extend(new.lines.iter().map(|text| LogLine { at, attempt, text: shortened(text) }));
         self.dropped = self.dropped.saturating_add(new.dropped);
+        for warning in &new.warnings {
+            if self.warnings.len() < WARNINGS_MAX && !self.warnings.contains(warning) {
+                self.warnings.push(warning.clone());
+            }
+        }
         let mut bytes: usize = self.lines.iter().map(|line| line.text.len()).sum();
         while (bytes > LOG_BYTES_MAX || self.lines.len() > LOG_LINES_MAX)
             && let Some(oldest) = self.lines.pop_front()
@@ -146,7 +161,8 @@ impl Transaction<'_> {
                 chunks.push(gap);
             }
         }
-        let gap = NewReport { progress: None, lines: Vec::new(), dropped: 0, chunks, ..*new };
+        let gap =
+            NewReport { progress: None, lines: Vec::new(), dropped: 0, chunks, warnings: Vec::new(), ..*new };
         self.store_report(queue, &gap).map(drop)
     }
 
@@ -154,6 +170,10 @@ impl Transaction<'_> {
     fn store_report(&mut self, queue: &Arc<JobQueueRow>, new: &NewReport) -> RuleResult<Option<Job>> {
         check_bytes("progress", new.progress.as_deref(), PROGRESS_BYTES_MAX)?;
         check_range("logs", new.lines.len(), 0, LOG_LINES_MAX)?;
+        check_range("warnings", new.warnings.len(), 0, WARNINGS_MAX)?;
+        new.warnings
+            .iter()
+            .try_for_each(|warning| check_bytes("warnings", Some(warning), WARNING_BYTES_MAX))?;
         new.check_chunks()?;
         let Some(job) = self.load_id(queue, new.id)?.filter(|job| self.takes_report(job, new.generation))
         else {
@@ -181,7 +201,11 @@ impl Transaction<'_> {
     fn extend_report(&mut self, job: &mut Job, report: &mut Arc<JobReport>, new: &NewReport) {
         // A release has taken its attempt off the count.
         let attempt = job.delivery.delivery_count.max(report.lines.back().map_or(1, |line| line.attempt));
+        let known_warnings = report.warnings.len();
         Arc::make_mut(report).add(new, attempt, self.now);
+        for _ in known_warnings..report.warnings.len() {
+            self.tally(job.queue.queue, Tally::Warned);
+        }
         job.edit().report_bytes = report.size_bytes() as u32;
         if new.progress.is_some() || job.row.progress_digest.is_none() {
             job.edit().progress_digest = Some(report.progress_digest());

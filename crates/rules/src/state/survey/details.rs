@@ -65,6 +65,8 @@ pub struct JobQueueReading {
     pub held_groups: u64,
     /// The states of its circuit breakers that are not closed, if it has that setting.
     pub breakers: Option<Vec<BreakerState>>,
+    /// The warnings that its jobs have stored since the environment was opened.
+    pub job_warnings: u64,
 }
 
 /// The progress of a schedule.
@@ -166,6 +168,7 @@ impl Core {
             breakers: row
                 .circuit_breaker
                 .map(|_| row.breakers.views(now).iter().map(|view| view.state).collect()),
+            job_warnings: self.jobs.warnings.get(&row.queue).copied().unwrap_or_default(),
             blocked: blocked.or((queue.counters.delayed == 0).then_some(0)),
             warning_size: if row.warning_size > 0 { row.warning_size } else { WARNING_SIZE_DEFAULT },
         }

@@ -50,6 +50,11 @@ pub(crate) const JOB_WARNING_SIZE: Family = family(
     Gauge,
     "Queued jobs above which the job queue warns of a backlog.",
 );
+pub(crate) const JOB_WARNINGS: Family = family(
+    "millpond_job_warnings_total",
+    Counter,
+    "Warnings about steps that jobs have stored, since the environment was opened.",
+);
 pub(crate) const SCHEDULE_NEXT: Family = family(
     "millpond_schedule_next_time_seconds",
     Gauge,

@@ -8,12 +8,14 @@ use millpond_api::response::{self, Fetched, Generation, Json};
 use millpond_api::vercel::TRACE_HEADERS;
 use millpond_rules::job::{JobState, JobView, LogLine, OnParentFailure, SentJob, Source, Successor};
 use millpond_rules::queue::{Data, DataKind};
+use millpond_rules::time::Timestamp;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use super::job_batch::counts;
 use super::job_call::caller;
 use super::job_settings::{group, settings};
+use super::job_step::workflow;
 use super::value::{span, text, time, uuid, variant};
 
 /// Returns a job's payload as JSON. A plain message's text becomes a string and its bytes base64; a payload that is
@@ -63,6 +65,15 @@ fn generation_of(job: &JobView) -> Option<Generation> {
     (job.state() == JobState::Active).then_some(Generation(job.delivery.lease_generation.0))
 }
 
+fn departure_of(job: &JobView) -> Option<Timestamp> {
+    job.row.departed_at().filter(|_| !matches!(job.state(), JobState::Cancelled | JobState::Completed))
+}
+
+fn warnings_of(job: &JobView) -> Option<Vec<String>> {
+    let warnings = &job.report.as_ref()?.warnings;
+    (!warnings.is_empty()).then(|| warnings.iter().map(ToString::to_string).collect())
+}
+
 pub(crate) fn fetched(queue: &str, view: &JobView, metadata: bool) -> Fetched {
     if metadata {
         return Fetched::Full(Box::new(job(queue, view)));
@@ -86,6 +97,7 @@ pub(crate) fn fetched(queue: &str, view: &JobView, metadata: bool) -> Fetched {
         batch_id: row.batch_place().map(|place| uuid(place.batch())),
         batch_counts: view.batch_counts.as_deref().copied().map(counts),
         caller: row.called_by().map(caller),
+        workflow: row.workflow().map(workflow),
         expire_in: span(row.settings.expire_in),
         heartbeat: row.settings.heartbeat.map(span),
         source: failure.map(|own| Box::new(source(own, view.source_output.as_deref()))),
@@ -117,7 +129,12 @@ pub(crate) fn job(queue: &str, view: &JobView) -> response::Job {
         batch_counts: view.batch_counts.as_deref().copied().map(counts),
         caller: row.called_by().map(caller),
         chunk_count: row.stream.as_ref().map(|stream| stream.chunks),
+        workflow: row.workflow().map(workflow),
+        departure_time: departure_of(view).map(time),
+        warnings: warnings_of(view),
         settings: settings(&row.settings),
+        original_retry_limit: Some(row.original_retry_limit())
+            .filter(|limit| *limit != row.settings.retry_limit),
         message_id: delivery.message_id().to_string(),
         policy: variant(view.policy),
         singleton_key: text(row.key.as_deref()),

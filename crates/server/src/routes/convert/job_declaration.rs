@@ -55,6 +55,7 @@ fn queue(body: &Parsed<'_>) -> QueueDeclaration {
         }),
         tasks: tasks.iter().map(|(name, options)| (name.as_str().into(), task(options))).collect(),
         keep_defaults: body.get("keep_defaults").flag(),
+        workflows: body.get("workflows").items().iter().filter_map(Parsed::boxed).collect(),
     }
 }
 

@@ -13,6 +13,7 @@ use millpond_rules::job::{
 use millpond_rules::time::Timestamp;
 
 use super::job_declaration::settings;
+use super::job_step::read_workflow;
 use crate::error::ApiError;
 
 pub(crate) fn span(value: &Parsed<'_>) -> Option<Span> {
@@ -115,6 +116,7 @@ pub(crate) fn report(job: &Parsed<'_>, body: &Parsed<'_>) -> NewReport {
         lines: body.get("logs").items().iter().filter_map(Parsed::boxed).collect(),
         chunks: body.get("chunks").items().iter().map(super::job_stream::chunk).collect(),
         dropped: body.get("dropped_count").number().unwrap_or_default(),
+        warnings: body.get("warnings").items().iter().filter_map(Parsed::boxed).collect(),
     }
 }
 
@@ -226,6 +228,7 @@ pub(super) fn selection(body: &Parsed<'_>) -> Fetch {
     fetch.min_priority = body.get("min_priority").number().unwrap_or(fetch.min_priority);
     fetch.max_priority = body.get("max_priority").number().unwrap_or(fetch.max_priority);
     fetch.ignore_groups = body.get("ignore_groups").items().iter().filter_map(Parsed::boxed).collect();
+    fetch.workflows = body.get("workflows").items().iter().filter_map(read_workflow).collect();
     let limits = body.get("group_limit");
     fetch.group_limit = limits.get("default").number().map(|default| {
         let tiers = limits.get("tiers").members().unwrap_or_default().iter();
@@ -321,12 +324,16 @@ pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
             target.failed_step = job.get("failed_step").number();
             target.outage = job.get("outage").boolean();
             target.timed_out = job.get("timed_out").flag();
+            target.departed = job.get("departed").flag();
         }
         if action == Release {
             target.resume_after = span(job.get("resume_after"));
             target.wait_for = job.get("wait_for").items().iter().filter_map(Parsed::number).collect();
         }
-        target.discard_steps = matches!(action, Resume | Retry) && job.get("discard_steps").flag();
+        if matches!(action, Resume | Retry) {
+            target.discard_steps = job.get("discard_steps").flag();
+            target.steps = job.get("steps").items().iter().filter_map(Parsed::boxed).collect();
+        }
     }
     settle
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use axum::http::HeaderMap;
 use millpond_api::job::step::{VERSION_HEADER, VERSION_WITH_FAILURES};
-use millpond_api::response::{JobStep, JobStepList, JobStepResult, JobWait, Json};
+use millpond_api::response::{JobStep, JobStepList, JobStepResult, JobWait, JobWorkflow, Json};
 use millpond_api::shape::Parsed;
 use millpond_api::words::StepOutcome;
 use millpond_rules::id::LeaseGeneration;
 use millpond_rules::job::{
-    AfterFailure, JobId, NewSignal, NewStep, StepAction, StepPage, StepStored, StepView, Suspension,
+    AfterFailure, JobId, NewSignal, NewStep, StepAction, StepPage, StepStored, StepView, Suspension, Workflow,
 };
 
 use super::job_call;
@@ -30,16 +30,25 @@ pub(crate) fn replays_failures(headers: &HeaderMap) -> bool {
 
 /// Refuses the fields of a step that contradict each other.
 fn check_fields(body: &Parsed<'_>) -> Result<(), ApiError> {
-    const NEEDS: [(&str, &[&str]); 6] = [
+    const NEEDS: [(&str, &[&str]); 8] = [
         ("outage", &["error"]),
         ("final", &["error"]),
         ("exhausted", &["final"]),
         ("retry", &["error"]),
         ("retry_delay", &["retry", "exhausted"]),
         ("cancel", &["number"]),
+        ("refuse_signal", &["number"]),
+        ("accept_signal", &["number"]),
     ];
-    const EXCLUDES: [(&str, &str); 4] =
-        [("error", "result"), ("retry", "final"), ("result", "number"), ("error", "number")];
+    const EXCLUDES: [(&str, &str); 7] = [
+        ("error", "result"),
+        ("retry", "final"),
+        ("result", "number"),
+        ("error", "number"),
+        ("refuse_signal", "accept_signal"),
+        ("refuse_signal", "cancel"),
+        ("accept_signal", "cancel"),
+    ];
     let has = |field: &str| !matches!(body.get(field), Parsed::Absent | Parsed::Boolean(false));
     let unmet = NEEDS.into_iter().find(|(field, others)| has(field) && !others.iter().copied().any(has));
     if let Some((field, others)) = unmet {
@@ -57,12 +66,25 @@ fn is_input(body: &Parsed<'_>) -> bool {
     body.get("kind").text() == Some("input")
 }
 
+/// Returns what a write does to the stored step with this number.
+fn action_on(number: u32, body: &Parsed<'_>) -> StepAction {
+    if let Some(signal) = body.get("refuse_signal").number() {
+        StepAction::RefuseSignal { wait: number, signal }
+    } else if let Some(signal) = body.get("accept_signal").number() {
+        StepAction::AcceptSignal { wait: number, signal }
+    } else if body.get("cancel").flag() {
+        StepAction::Cancel(number)
+    } else if body.get("order").number() > Some(0_u32) {
+        StepAction::Receive(number)
+    } else {
+        StepAction::Read(number)
+    }
+}
+
 fn action(body: &Parsed<'_>) -> StepAction {
     let fail = |then| StepAction::Fail { tries: body.get("tries").number().unwrap_or(1), then };
     match body.get("number").number() {
-        Some(number) if body.get("cancel").flag() => StepAction::Cancel(number),
-        Some(number) if body.get("order").number() > Some(0_u32) => StepAction::Receive(number),
-        Some(number) => StepAction::Read(number),
+        Some(number) => action_on(number, body),
         None if is_input(body) => StepAction::Input,
         None if *body.get("error") == Parsed::Absent => StepAction::Store,
         None if body.get("exhausted").flag() => fail(AfterFailure::Exhausted(span(body.get("retry_delay")))),
@@ -86,7 +108,16 @@ pub(crate) fn new_step(body: &Parsed<'_>) -> Result<NewStep, ApiError> {
         order: body.get("order").number(),
         replay: json(body.get("replay")),
         outage: body.get("outage").boolean(),
+        workflow: read_workflow(body.get("workflow")),
     })
+}
+
+pub(super) fn read_workflow(value: &Parsed<'_>) -> Option<Workflow> {
+    Some(Workflow { name: value.get("name").boxed()?, version: value.get("version").number()? })
+}
+
+pub(super) fn workflow(workflow: &Workflow) -> JobWorkflow {
+    JobWorkflow { name: workflow.name.to_string(), version: workflow.version }
 }
 
 pub(crate) fn new_signal(id: JobId, body: &Parsed<'_>) -> NewSignal {
@@ -122,6 +153,8 @@ fn step(StepView { number, row, result, long_replay }: &StepView) -> JobStep {
         signal_time: row.signal.map(|(_, sent_at)| time(sent_at)),
         signal_number: row.signal.map(|(number, _)| number),
         call: row.call.as_deref().map(job_call::progress),
+        optional: row.is_optional.then_some(true),
+        refused: row.is_refused.then_some(true),
     }
 }
 

@@ -3,8 +3,10 @@
 use millpond_api::response::Why;
 use millpond_rules::evidence::{Attempt, Blocker, Health, LossKind, Trail, Whereabouts};
 use millpond_rules::id::MessageId;
+use millpond_rules::job::limits::DEPARTURE_GRACE;
 use millpond_rules::job::{CallLink, JobId, StepKind, Suspension};
 use millpond_rules::queue::{DeadReason, DeliveryRow, DeliveryState};
+use millpond_rules::time::Timestamp;
 use serde_json::json;
 
 use super::evidence::{attempt, describe_loss, why};
@@ -12,7 +14,7 @@ use super::job::successor;
 use super::message::reason_of;
 use super::object::Object;
 use super::value::at;
-use super::why::{limits, reached, waits_for};
+use super::why::{at_least, limits, reached, waits_for};
 use crate::name::called;
 use crate::routes::hiding::quote;
 
@@ -99,7 +101,7 @@ impl Located {
         let noun = if trail.job.is_some() { "job" } else { "message" };
         let failure = match trail.blocker.as_deref() {
             _ if reason == "damaged" => String::new(),
-            Some(Blocker::StepRetry(error)) => last_error(Some(error)),
+            Some(Blocker::Departure(error) | Blocker::StepRetry(error)) => last_error(Some(error)),
             _ => trail.attempts.last().map(about_attempt).unwrap_or_default(),
         };
         let worker = match trail.blocker.as_deref() {
@@ -120,6 +122,9 @@ impl Located {
     fn waiting(&self, row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {
         if let Some(suspension) = row.job.as_ref().and_then(|job| job.suspension(row)) {
             return suspended(suspension);
+        }
+        if let Some(since) = row.job.as_ref().and_then(|job| job.departed_at()) {
+            return departed(row, since);
         }
         let due = at(row.due_at);
         if let Some(blocker) = trail.blocker.as_deref().filter(|own| !matches!(own, Blocker::Snoozed(_))) {
@@ -199,6 +204,23 @@ fn suspended(Suspension { kind, name, deadline, .. }: &Suspension) -> (&'static 
     }
 }
 
+fn departed(row: &DeliveryRow, since: Timestamp) -> (&'static str, String) {
+    let next = if row.state == DeliveryState::Ready {
+        "is ready to run again".to_owned()
+    } else {
+        format!("runs again at {}", at(row.due_at))
+    };
+    let until = at(since.plus(DEPARTURE_GRACE));
+    let since = at(since);
+    (
+        "departed",
+        format!(
+            "has departed from its stored steps since {since}, and waits for a release that matches them: it {next}, \
+             and fails if it departs after {until}"
+        ),
+    )
+}
+
 fn held_up(path: &[CallLink]) -> String {
     let Some(CallLink { queue, id, name, .. }) = path.last() else { return String::new() };
     let place =
@@ -210,12 +232,28 @@ fn held_up(path: &[CallLink]) -> String {
 fn about_steps(row: &DeliveryRow, trail: &Trail) -> String {
     let mut clauses = Vec::new();
     let has_failure = row.job.as_ref().is_some_and(|job| job.has_binding_failure());
-    if row.state == DeliveryState::Ready && has_failure {
-        clauses.push("; it has a failed step, so it goes only to SDKs newer than 0.4".to_owned());
-    }
-    if row.state == DeliveryState::Dead && has_failure {
-        let replay = "a retry gets the same error from any caught or final step";
-        clauses.push(format!("; {replay}, unless it discards the steps, which repeats all of them"));
+    let has_departed = row.job.as_ref().is_some_and(|job| job.departed_at().is_some());
+    match (row.state, row.job.as_ref().and_then(|job| job.workflow())) {
+        (DeliveryState::Ready, Some(workflow)) => {
+            clauses.push(format!("; it goes only to workers that run {}", at_least(workflow)));
+        }
+        (DeliveryState::Ready, None) if has_failure => {
+            clauses.push("; it has a failed step, so it goes only to SDKs newer than 0.4".to_owned());
+        }
+        (DeliveryState::Dead, _) if has_departed => {
+            clauses.push(
+                "; it has departed from its stored steps, so retry it once a release matches them".to_owned(),
+            );
+        }
+        (DeliveryState::Dead, Some(_)) if has_failure => {
+            clauses.push("; a retry runs a failed step again only if nothing started after it, or if the retry names it".to_owned());
+        }
+        (DeliveryState::Dead, None) if has_failure => {
+            let replay = "a retry gets the same error from any caught or final step";
+            let remedy = "unless it discards the steps, which repeats all of them, or names that step";
+            clauses.push(format!("; {replay}, {remedy}"));
+        }
+        _ => {}
     }
     if let Some(Blocker::CaughtFailures(names)) = trail.blocker.as_deref() {
         let steps = named("step", names);
@@ -224,6 +262,10 @@ fn about_steps(row: &DeliveryRow, trail: &Trail) -> String {
     }
     if !trail.pending_signals.is_empty() {
         clauses.push(format!("; no wait has taken {}", named("signal", &trail.pending_signals)));
+    }
+    if !trail.refused_signals.is_empty() {
+        clauses
+            .push(format!("; the workflow's schema has refused {}", named("signal", &trail.refused_signals)));
     }
     clauses.concat()
 }

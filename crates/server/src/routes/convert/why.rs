@@ -8,7 +8,7 @@ use millpond_api::duration::render as show;
 use millpond_api::response::Why;
 use millpond_rules::evidence::Blocker;
 use millpond_rules::job::limits::SPAN_MAX;
-use millpond_rules::job::{JobBatchRow, JobId, JobQueueView, JobWhy, RateLimit, Verdict};
+use millpond_rules::job::{JobBatchRow, JobId, JobQueueView, JobWhy, RateLimit, Verdict, Workflow};
 use millpond_rules::queue::{QueueView, Role, Why as CoreWhy};
 use millpond_rules::time::Timestamp;
 
@@ -183,6 +183,13 @@ fn detailed_job_why(view: &JobQueueView) -> Why {
                 "{ready} ready, but job {id} has a call or failed step that the last worker cannot replay"
             ),
         ),
+        Some(JobWhy::WorkflowOutdated(id, workflow)) => because(
+            "workers_outdated",
+            format!(
+                "{ready} ready, but job {id} needs {}, which the last worker does not run",
+                at_least(workflow)
+            ),
+        ),
         Some(JobWhy::WaitingForParents(count)) => {
             let detail =
                 format!("{} waiting for parents in a flow or for a batch, and none is ready", jobs(*count));
@@ -283,6 +290,11 @@ fn waits_for_batch(batch: &JobBatchRow) -> String {
         _ => format!("which is not sealed yet, with {} of {total} members pending", counts.pending),
     };
     format!("waits for its batch {}, {state}", batch.id)
+}
+
+/// Describes the versions that can continue a job of this workflow.
+pub(super) fn at_least(Workflow { name, version }: &Workflow) -> String {
+    format!("version {version} or later of the workflow {name}")
 }
 
 pub(super) fn reached(limit: &RateLimit) -> String {

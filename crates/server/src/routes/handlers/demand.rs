@@ -8,6 +8,7 @@ use axum::response::Response;
 use millpond_api::Fault;
 use millpond_api::name::{check_job_queue_id, check_topic_id};
 use millpond_api::response::Demand;
+use millpond_rules::job::{Workflow, WorkflowVersions};
 use millpond_rules::requests;
 
 use super::respond;
@@ -23,7 +24,7 @@ pub(crate) async fn get(
     parts: &Parts,
     _: Body,
 ) -> Result<Response, ApiError> {
-    let query = Query::of(&parts.uri, &["queues"])?;
+    let query = Query::of(&parts.uri, &["queues", "workflows"])?;
     let names = query.text("queues").ok_or_else(|| ApiError::missing("queues"))?.split(',');
     let mut names = names.map(|name| checked(name.trim())).collect::<Result<Vec<_>, _>>()?;
     if names.len() > QUEUES_MAX {
@@ -33,7 +34,8 @@ pub(crate) async fn get(
     // A repeated name would take the room of its limit twice.
     let mut seen = BTreeSet::new();
     names.retain(|name| seen.insert(name.clone()));
-    let counts = app.submit(&target.environment, requests::demand(names.clone())).await?.outcome;
+    let workflows = query.text("workflows").map(workflows).transpose()?;
+    let counts = app.submit(&target.environment, requests::demand(names.clone(), workflows)).await?.outcome;
     let mut found = Demand::default();
     for (name, count) in names.into_iter().zip(counts) {
         match count {
@@ -42,6 +44,17 @@ pub(crate) async fn get(
         }
     }
     Ok(respond(&Demand { demand: found.queues.values().sum(), ..found }))
+}
+
+/// Parses a list such as `checkout:2,refund:1`, which can be empty.
+fn workflows(list: &str) -> Result<WorkflowVersions, ApiError> {
+    let parse = |item: &str| {
+        let (name, version) = item.rsplit_once(':')?;
+        Some(Workflow { name: name.into(), version: version.parse().ok().filter(|version| *version > 0)? })
+    };
+    let invalid = |item| Fault::new("NAME:VERSION, with a version from 1").at("workflows", item).into();
+    let items = list.split(',').map(str::trim).filter(|item| !item.is_empty());
+    items.map(|item| parse(item).ok_or_else(|| invalid(item))).collect()
 }
 
 fn checked(name: &str) -> Result<Box<str>, ApiError> {

@@ -29,6 +29,7 @@ fn demand() -> Operation {
         .description("The active jobs or messages, plus those that pauses and limits would let start. Scale workers by it.")
         .query("queues", json!({ "type": "string" }), "Up to 100 comma-separated queues, job queues or `topics/T/groups/G`.")
         .required()
+        .query("workflows", json!({ "type": "string" }), "The workers' workflows as comma-separated `NAME:VERSION`, to omit the jobs that they cannot take. Default: every job counts.")
         .returns("Demand")
         .codes(&[MissingField])
 }

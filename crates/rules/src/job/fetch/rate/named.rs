@@ -108,7 +108,7 @@ impl LimitRow {
 
     /// Returns the cost of a queued job's next start.
     pub(super) fn cost_of(&self, job: &Job) -> u64 {
-        if job.row.resumption.is_some() && !self.settings.count_resumes {
+        if job.only_resumes() && !self.settings.count_resumes {
             return 0;
         }
         let mut current = job.clone();

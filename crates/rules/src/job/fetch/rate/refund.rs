@@ -51,7 +51,7 @@ impl Transaction<'_> {
     pub(in crate::job) fn refund_start(&mut self, job: &Job) -> RuleResult<()> {
         let Some(counted) = job.row.counted.as_deref() else { return Ok(()) };
         // A job with steps goes on as a resume. A limit that skips those keeps this start in its place.
-        let will_resume = job.row.has_progress();
+        let will_resume = job.row.has_progress() && !job.row.has_step_to_retry();
         let own =
             [(Scope::Queue, counted.queue, NO_GROUP), (Scope::Group, counted.group, job.group_or_none())];
         for (scope, at, group) in own {

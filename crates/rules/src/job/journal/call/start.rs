@@ -8,7 +8,7 @@ use crate::apply::{RuleResult, Stop};
 use crate::id::{LeaseGeneration, Sequence};
 use crate::job::journal::index::Wanted;
 use crate::job::journal::store::refusal;
-use crate::job::journal::{Place, SentAs, StepKind, StepRow, StepStored, StepView};
+use crate::job::journal::{Place, SentAs, StepKind, StepRow, StepStored, StepView, Workflow};
 use crate::job::limits::{CALL_CHILDREN_MAX, CALL_DEPTH_MAX, JOBS_MAX, SPAN_MAX};
 use crate::job::request::check::check_span;
 use crate::job::settle::end::End;
@@ -43,6 +43,8 @@ pub struct NewCall {
     pub detached: bool,
     /// JSON that only workers interpret. It is stored when the call is opened.
     pub replay: Option<Arc<str>>,
+    /// See [`crate::job::NewStep::workflow`].
+    pub workflow: Option<Workflow>,
 }
 
 /// A value, or the reason why the call can never be made.
@@ -68,6 +70,7 @@ impl Job {
 
 impl NewCall {
     fn check(&self) -> Result<(), Rejection> {
+        self.workflow.iter().try_for_each(Workflow::check)?;
         check_range("offset", self.offset, 0, self.total)?;
         check_range("jobs", self.jobs.len(), 0, JOBS_MAX.min((self.total - self.offset) as usize))?;
         check_span("timeout", self.timeout, Span::ZERO, SPAN_MAX)
@@ -114,7 +117,8 @@ impl Transaction<'_> {
         let stored = steps
             .find(|step| step.row.is(StepKind::Call, &new.name) && step.row.occurrence == new.occurrence);
         let progress = stored.as_ref().and_then(|step| step.row.call.as_deref());
-        if let Some(reason) = new.limit_passed(parent, progress) {
+        let refusal = parent.workflow_refusal(new.workflow.as_ref());
+        if let Some(reason) = refusal.or_else(|| new.limit_passed(parent, progress)) {
             return Ok(Err(reason));
         }
         let has_more = progress.is_some_and(|call| call.started < new.offset + new.jobs.len() as u32)
@@ -139,7 +143,9 @@ impl Transaction<'_> {
         }
         self.write_calls()?;
         let step = self.steps_at(&Place::own(parent), step.number..step.number + 1)?.pop().unwrap_or(step);
-        Ok(Ok(StepStored::Stored(self.with_result(parent, step)?, None)))
+        let saved = self.load(&parent.queue, parent.reference())?;
+        let retry_limit = saved.and_then(|parent| parent.limit_renewed_by(&step.row));
+        Ok(Ok(StepStored::Stored(self.with_result(parent, step)?, retry_limit)))
     }
 
     /// Stores the step of a new call, or makes a superseded one pending again.
@@ -185,9 +191,12 @@ impl Transaction<'_> {
         let step = if let Some(old) = old {
             let step = StepView { row: row.into(), long_replay, ..old.clone() };
             self.rewrite(&mut next, &old.row, &step);
+            next.end_departure();
             step
         } else {
             self.extend_index(&mut next)?;
+            next.join_workflow(new.workflow.as_ref());
+            next.note_new_step();
             self.append(&mut next, row, None, long_replay)
         };
         call.number = step.number;

@@ -39,6 +39,7 @@ impl Claimant {
             .hash(&mut hasher);
         (&fetch.ignore_groups, fetch.group_limit.as_ref().map(|limit| (limit.default, &limit.tiers)))
             .hash(&mut hasher);
+        fetch.workflows.hash(&mut hasher);
         Self { queue, filters: hasher.finish() }
     }
 }
