@@ -10,6 +10,7 @@ from ._errors import (
     CallError,
     CallTimeoutError,
     CodecError,
+    DepartureError,
     InvalidReportError,
     JobCancelledError,
     JobFailedError,
@@ -57,6 +58,7 @@ from ._records import (
     JobState,
     JobStateFilter,
     JobStep,
+    JobWorkflow,
     LimitGroup,
     LimitInfo,
     MemberCounts,
@@ -68,6 +70,7 @@ from ._step_call import StepContext, current_step
 from ._step_options import RaceWinner, StepsWithOptions
 from ._task import Task
 from ._version import __version__
+from ._workflow import WorkflowContext, current_workflow
 
 _old_pickles.install()
 
@@ -81,6 +84,7 @@ __all__ = [
     "CodecError",
     "CompletedEvent",
     "ConsumerGroup",
+    "DepartureError",
     "DiscardEvent",
     "Duration",
     "FailureEvent",
@@ -108,6 +112,7 @@ __all__ = [
     "JobStateFilter",
     "JobStep",
     "JobSuspended",
+    "JobWorkflow",
     "Limit",
     "LimitGroup",
     "LimitInfo",
@@ -138,7 +143,9 @@ __all__ = [
     "TerminalError",
     "Topic",
     "UnknownTaskError",
+    "WorkflowContext",
     "__version__",
     "current_job",
     "current_step",
+    "current_workflow",
 ]

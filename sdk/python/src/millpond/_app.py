@@ -153,7 +153,47 @@ class Millpond:
         Unless the task is typed, a subclass such as a `StrEnum` arrives as its base type. A lone surrogate in a result
         is stored as U+FFFD.
         """
-        rules = {"typed": self._typed} | take_rule_options(options)
+        register = self._task_decorator(name, queue, on_failure, options, {})
+        return register if function is None else register(function)
+
+    @overload
+    def workflow(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
+    @overload
+    def workflow(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
+    @overload
+    def workflow(
+        self,
+        /,
+        *,
+        name: str | None = None,
+        queue: str = "default",
+        version: int = 1,
+        on_failure: FailureTask | None = None,
+        **options: Unpack[SharedQueueTaskOptions],
+    ) -> TaskDecorator[FailureTask]: ...
+    def workflow(
+        self,
+        function: Any = None,
+        /,
+        *,
+        name: str | None = None,
+        queue: str = "default",
+        version: int = 1,
+        on_failure: Task[..., Any, Any] | str | None = None,
+        **options: Unpack[SharedQueueTaskOptions],
+    ) -> Any:
+        """Registers a task whose steps follow the rules of `WorkflowContext`. It calls `current_workflow()` for its job.
+
+        A job keeps the `version` with which it stored its first step, and no worker with a lower one runs it. Raise
+        it with any change to the steps that stored jobs have passed, and keep their path under `if job.version < …`.
+        """
+        register = self._task_decorator(name, queue, on_failure, options, {"version": version})
+        return register if function is None else register(function)
+
+    def _task_decorator(
+        self, name: str | None, queue: str, on_failure: object, options: Any, workflow: Wire
+    ) -> Callable[[Callable[..., Any]], Task[..., Any, Any]]:
+        rules = {"typed": self._typed} | take_rule_options(options) | workflow
         fields = to_wire(options, SharedQueueTaskOptions) | self._registry.failure_fields(queue, on_failure)
 
         def register(function: Callable[..., Any]) -> Task[..., Any, Any]:
@@ -161,7 +201,7 @@ class Millpond:
             self._registry.add_task(task)
             return task
 
-        return register if function is None else register(function)
+        return register
 
     @overload
     def queue_task(

@@ -39,6 +39,8 @@ def complete(task_run: TaskRun, connection: object, result: object) -> Operation
     task_run.refuse_in_batch_handler("complete()")
     if connection is None:
         raise MillpondError("invalid_field", "connection is None, expected an open transaction", field="connection")
+    if task_run.steps:
+        task_run.steps.check_completion()
     try:
         fields = {"output": None if result is None else attempt.rules.output(result, attempt.client.coder)}
     except TerminalError as error:

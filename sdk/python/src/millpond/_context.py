@@ -77,6 +77,11 @@ class JobContext(StepMethods, CallMethods):
         attempt.bind(self)
 
     @property
+    def version(self) -> int:
+        """In a workflow, its `version` when the job stored its first step. Otherwise 1."""
+        return self._run.version
+
+    @property
     def caller(self) -> JobCaller | None:
         """The job whose call has sent this one."""
         return read_caller(self._attempt.job)

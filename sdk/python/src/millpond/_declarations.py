@@ -1,11 +1,12 @@
 """Sends the options of queues and tasks to the server, which weighs them against its defaults and an operator's."""
 
+import functools
 import re
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, TypedDict
 
-from ._errors import MillpondError
+from ._errors import MillpondError, invalid_field
 from ._http.connection import Connection
 from ._operation import Operation
 from ._options import JobSettings, given
@@ -20,6 +21,7 @@ LINKS = ("dead_letter", "on_complete", "on_failure")
 
 _QUEUES_PER_REQUEST = 1000
 _TASK_NAME_BYTES_MAX = 255
+_VERSION_MAX = 2**31 - 1
 _DECLARABLE = {*JobSettings.__annotations__, "priority", "on_failure"}
 _JOB_OPTIONS = {*_DECLARABLE, "cost"}
 _NEWER_OPTIONS = ("on_failure", "limit", "circuit_breaker", "cost")
@@ -28,6 +30,8 @@ _NEWER_OPTIONS = ("on_failure", "limit", "circuit_breaker", "cost")
 class QueueDeclaration(TypedDict, total=False):
     options: Wire
     tasks: dict[str, Wire]
+    workflows: list[str]
+    """Those of its `tasks` that are workflows."""
     keep_defaults: bool
     defaults: Wire
     """The application's replacements for the server's task defaults, such as Django's."""
@@ -55,6 +59,14 @@ def declarable(options: Wire) -> Wire:
 def is_declarable_name(task: str) -> bool:
     """The server refuses other names. Such a task's own sends still carry its options."""
     return task.isprintable() and len(task.encode()) <= _TASK_NAME_BYTES_MAX
+
+
+def declared_workflow(name: str, version: object) -> Wire:
+    if type(version) is not int or not 1 <= version <= _VERSION_MAX:
+        raise invalid_field("version", version, f"an integer from 1 to {_VERSION_MAX}")
+    if not is_declarable_name(name):
+        raise invalid_field("name", name, f"printable text of at most {_TASK_NAME_BYTES_MAX} bytes for a workflow")
+    return {"name": name, "version": version}
 
 
 def with_declared_options(options: Wire, declared: Iterable[str]) -> Wire:
@@ -133,11 +145,12 @@ class Declarations:
         body = fields | {"queues": list(map(self._entry, queues))}
         if limits:
             body["limits"] = [{"name": name} | self._limits[name] for name in limits]
-        request = self._server.request(
-            "POST", "/jobs:declare", body, idempotent=True, deadline=deadline, retry=fields["mode"] != "renew"
+        retry = fields["mode"] != "renew"
+        post = functools.partial(
+            self._server.request, "POST", "/jobs:declare", idempotent=True, deadline=deadline, retry=retry
         )
         try:
-            return (yield from request)
+            return (yield from self._server.newer_fields.send(body, post))
         except MillpondError as error:
             if error.status in (404, 405) and error.code != "environment_not_found":
                 return None

@@ -76,6 +76,10 @@ class TerminalError(Exception):
     """Fails the job without its remaining retries."""
 
 
+class DepartureError(TerminalError):
+    """A workflow's run has not repeated its stored steps. The job waits ten minutes for another release, then fails."""
+
+
 class InvalidReportError(MillpondError, TerminalError):
     """`emit` or `progress` got a value that cannot be stored. Uncaught, it fails the job without a retry."""
 

@@ -3,7 +3,7 @@
 import asyncio
 import math
 import warnings
-from collections.abc import AsyncGenerator, Callable, Generator
+from collections.abc import AsyncGenerator, Callable, Generator, Sequence
 from contextvars import ContextVar
 from dataclasses import InitVar, dataclass, field
 from typing import Any, Generic, Literal, Self, TypeVar, cast
@@ -16,7 +16,7 @@ from ._errors import MillpondError, ResultTimeoutError, output_unavailable, seco
 from ._http.connection import LONG_POLL, TRY_TIMEOUT, is_outage, retry_pause
 from ._job_events import JobEvent, read_events
 from ._operation import Operation, Sleep, arun, both, run
-from ._options import Duration, duration, given
+from ._options import Duration, duration, given, retried_steps
 from ._records import Job, JobStep, Wire, read_step
 from ._running import running
 from ._stores.steps import needing_steps
@@ -143,14 +143,23 @@ class JobHandle(_Connected, Generic[R_co]):
             yield from self._client.run_inline([(self.queue, self.id)])
         return was_unfinished
 
-    def _retry(self: "JobHandle[Any]", *, discard_steps: bool = False) -> Operation[bool]:
-        """Runs the job once more if it has failed for good, and returns whether it had."""
-        return self._or_survivor(lambda handle: handle._retry_own(discard_steps))
+    def _retry(
+        self: "JobHandle[Any]", *, discard_steps: bool = False, steps: Sequence[str] | None = None
+    ) -> Operation[bool]:
+        """Runs the job once more if it has failed for good, and returns whether it had.
 
-    def _retry_own(self, discard_steps: bool) -> Operation[bool]:
-        if had_failed := (yield from self._change("retry", discard_steps=discard_steps or None)):
-            if inline := self._client.inline_steps.get(self.id):
-                inline.retry(discard_steps=discard_steps)
+        `steps` names failed steps, calls and timed-out waits that run again even if later steps have followed them.
+        """
+        names = retried_steps(steps, discard_steps=discard_steps)
+        return self._or_survivor(lambda handle: handle._retry_own(discard_steps, names))
+
+    def _retry_own(self, discard_steps: bool, names: list[str]) -> Operation[bool]:
+        if inline := self._client.inline_steps.get(self.id):
+            inline.check_retry(names)
+        stored_names = None if inline else names or None
+        if had_failed := (yield from self._change("retry", discard_steps=discard_steps or None, steps=stored_names)):
+            if inline:
+                inline.retry(discard_steps=discard_steps, names=names)
             yield from self._client.run_inline([(self.queue, self.id)])
         return had_failed
 

@@ -25,6 +25,7 @@ from ._options import (
     RedriveOptions,
     ScheduleOptions,
     given,
+    retried_steps,
     schedule_fields,
     to_wire,
 )
@@ -167,9 +168,11 @@ class JobQueue:
         """Queues cancelled jobs again."""
         return self._change("resume", jobs, discard_steps)
 
-    def _retry_jobs(self, jobs: Targets, *, discard_steps: bool = False) -> Operation[list[str]]:
-        """Gives failed jobs one more attempt."""
-        return self._change("retry", jobs, discard_steps)
+    def _retry_jobs(
+        self, jobs: Targets, *, discard_steps: bool = False, steps: Sequence[str] | None = None
+    ) -> Operation[list[str]]:
+        """Gives failed jobs one more attempt. `steps` names failed steps that each of them runs again."""
+        return self._change("retry", jobs, discard_steps, retried_steps(steps, discard_steps=discard_steps))
 
     def _delete_jobs(self, jobs: Targets) -> Operation[list[str]]:
         return self._change("delete", jobs)
@@ -318,10 +321,13 @@ class JobQueue:
     pause_schedule, apause_schedule = both(_pause_schedule)
     resume_schedule, aresume_schedule = both(_resume_schedule)
 
-    def _change(self, verb: str, jobs: Targets, discard_steps: bool = False, **fields: object) -> Operation[list[str]]:
+    def _change(
+        self, verb: str, jobs: Targets, discard_steps: bool = False, steps: Sequence[str] = (), **fields: object
+    ) -> Operation[list[str]]:
         targets = [jobs] if isinstance(jobs, str) or not isinstance(jobs, Iterable) else jobs
         may_abort = verb in ("fail", "release")
-        addresses = [_address(job, may_abort=may_abort) | given(discard_steps=discard_steps or None) for job in targets]
+        reopened = given(discard_steps=discard_steps or None, steps=steps or None)
+        addresses = [_address(job, may_abort=may_abort) | reopened for job in targets]
         changed: list[str] = []
         for start in range(0, len(addresses), JOBS_PER_REQUEST):
             changed += yield from self._change_page(verb, addresses[start : start + JOBS_PER_REQUEST], given(**fields))

@@ -9,6 +9,8 @@ from contextvars import Context, copy_context
 from dataclasses import dataclass
 from typing import Any, ParamSpec, Protocol, TypeAlias, TypeVar, cast
 
+from ._clock import is_frozen
+
 P = ParamSpec("P")
 T = TypeVar("T")
 
@@ -31,7 +33,7 @@ class Sleep:
         time.sleep(max(self.seconds, 0))
 
     async def arun(self) -> None:
-        await asyncio.sleep(self.seconds)
+        await (asyncio.to_thread(self.run) if is_frozen() else asyncio.sleep(self.seconds))
 
 
 @dataclass(slots=True)

@@ -314,6 +314,17 @@ def schedule_fields(expression: str | Duration, options: ScheduleOptions) -> dic
     return fields | {"expression": f"FREQ={_FREQUENCIES[unit]};INTERVAL={int(length // unit)}", "time_zone": "UTC"}
 
 
+def retried_steps(steps: object, *, discard_steps: bool) -> list[str]:
+    """Validates the option `steps` of a retry."""
+    if steps is None:
+        return []
+    if not isinstance(steps, list | tuple) or not steps or not all(isinstance(name, str) and name for name in steps):
+        raise invalid_field("steps", steps, "a list with the name of at least one step")
+    if discard_steps:
+        raise invalid_field("steps", steps, "none with discard_steps, which runs every step again")
+    return list(steps)
+
+
 def given(**fields: object) -> dict[str, Any]:
     """Converts the fields that are not None."""
     return {name: _convert(name, value) for name, value in fields.items() if value is not None}

@@ -54,6 +54,14 @@ class JobFailure:
 
 
 @dataclass(frozen=True, slots=True)
+class JobWorkflow:
+    """The workflow that has stored a job's first step. Only workers with at least its version run the job."""
+
+    name: str
+    version: int
+
+
+@dataclass(frozen=True, slots=True)
 class Job:
     """A job as it was when it was read. `attempts` and `logs` are filled only when it is read by its ID."""
 
@@ -87,6 +95,9 @@ class Job:
     caller: JobCaller | None = None
     cost: int | None = None
     """What each start uses of its queue's named limit. None means 1."""
+    workflow: JobWorkflow | None = None
+    warnings: tuple[str, ...] = ()
+    """The first five cases in which a task's steps may have gone wrong, such as a renamed step."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,14 +124,18 @@ class JobStep:
     tries: int | None = None
     """How often a step has run, if it has ever failed."""
     final: bool = False
-    """Whether a step has failed after its own retries, so that only `discard_steps` runs it again."""
+    """Whether a step has failed after its own retries, so that no automatic retry runs it again."""
     signal_time: datetime | None = None
     """When the signal of a wait was sent."""
     signal_number: int | None = None
     call: Wire | None = None
     """For a call, its jobs by `total`, `started`, `completed` and `failed`, and the first one as `child`."""
     tries_refunded: int = 0
-    """Those of its `tries` that used no retry, because a circuit breaker was open."""
+    """Those of its `tries` that used no retry, because a circuit breaker was open, or that preceded a manual retry."""
+    optional: bool = False
+    """Whether a workflow may leave it out, because a manual retry has reopened an earlier failure."""
+    refused: bool = False
+    """Whether it is a signal that did not fit its type in a workflow."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -315,6 +330,8 @@ def read_job(job: Wire) -> Job:
         batch_id=job.get("batch_id"),
         caller=read_caller(job),
         cost=job.get("cost"),
+        workflow=JobWorkflow(**_declared(JobWorkflow, job["workflow"])) if job.get("workflow") else None,
+        warnings=tuple(job.get("warnings", ())),
     )
 
 
@@ -327,7 +344,8 @@ def read_step(step: Wire) -> JobStep:
         name: datetime.fromisoformat(step[name])
         for name in step.keys() & {"start_time", "end_time", "deadline", "signal_time"}
     }
-    return JobStep(**_declared(JobStep, {"superseded": False, "final": False, "tries_refunded": 0} | step | times))
+    defaults = dict.fromkeys(("superseded", "final", "optional", "refused"), False) | {"tries_refunded": 0}
+    return JobStep(**_declared(JobStep, defaults | step | times))
 
 
 def read_group(group: Wire) -> JobGroupStatus:

@@ -1,5 +1,6 @@
 """The step whose function the current thread or coroutine runs."""
 
+import hashlib
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 
@@ -12,6 +13,10 @@ class StepContext:
     """1 for the first use of the name."""
     idempotency_key: str
     """The same whenever this step runs again, until a retry discards the job's steps."""
+
+
+def idempotency_key(scope: str, identity: str) -> str:
+    return hashlib.sha256(f"{scope}/{identity}".encode()).hexdigest()[:32]
 
 
 running_step: ContextVar[StepContext | None] = ContextVar("millpond_step", default=None)

@@ -10,7 +10,8 @@ from ._operation import arun, run
 from ._options import Duration
 from ._step_options import RaceWinner, StepsWithOptions
 from ._steps import waits
-from ._steps.step import StepOptions, run_step
+from ._steps.rules import StepOptions
+from ._steps.step import run_step
 from ._steps.task_run import TaskRun
 
 if TYPE_CHECKING:
@@ -27,11 +28,13 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class StepMethods(ABC):  # noqa: B024 -- `JobContext.register` accepts a test's double.
+class StepMethods(ABC):  # `JobContext.register` accepts a test's double.
     _run: TaskRun
 
     def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Calls the function and stores its result, or returns the result that an earlier run of the job has stored.
+
+        In a workflow, the step retries by itself, and `WorkflowContext` has the other rules. In a task:
 
         A result that the task uses must be JSON, a job's handle, or a small enum, dataclass or model, unless it has a
         type: see `using`. An exception that the task handles is stored too, and raised again in later runs.
@@ -65,17 +68,25 @@ class StepMethods(ABC):  # noqa: B024 -- `JobContext.register` accepts a test's 
         With `circuit_breaker=False`, the queue's breaker neither counts nor refunds the step's failures, so the task
         reaches its fallback. `discard_failed_chunks` removes the chunks of a try that raises or that asyncio cancels.
         """
+        others = StepOptions(
+            result_type=result_type, circuit_breaker=circuit_breaker, discard_failed_chunks=discard_failed_chunks
+        )
+        return self._using(retries, retry_delay, others)
+
+    def _using(self, retries: int | None, retry_delay: Duration | None, others: StepOptions) -> StepsWithOptions:
+        steps = self._run.use_steps()
 
         def check() -> StepOptions:
-            if (retries is not None or retry_delay is not None) and (type(retries) is not int or retries < 0):
+            needs_retries = retry_delay is not None and steps.rules.default_retries is None
+            if (retries is not None or needs_retries) and (type(retries) is not int or retries < 0):
                 raise invalid_field("retries", retries, "an integer of at least 0")
-            for name, value in (("circuit_breaker", circuit_breaker), ("discard_failed_chunks", discard_failed_chunks)):
-                if not isinstance(value, bool):
+            for name in ("circuit_breaker", "discard_failed_chunks"):
+                if not isinstance(value := getattr(others, name), bool):
                     raise invalid_field(name, value, "True or False")
             delay = None if retry_delay is None else seconds("retry_delay", retry_delay)
-            return StepOptions(retries, delay, result_type, circuit_breaker, discard_failed_chunks)
+            return others._replace(retries=retries, retry_delay=delay)
 
-        return StepsWithOptions(self._run, self._run.use_steps().gate.checked("using():", check))
+        return StepsWithOptions(self._run, steps.gate.checked("using():", check))
 
     def sleep_for(self, name: str, duration: Duration) -> None:
         """Suspends the job, without using a slot or an attempt. The task then runs again from the top."""

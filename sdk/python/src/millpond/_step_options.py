@@ -4,7 +4,8 @@ from collections.abc import Awaitable, Callable
 from typing import Generic, NamedTuple, ParamSpec, TypeVar, cast
 
 from ._operation import arun, run
-from ._steps.step import StepOptions, run_step
+from ._steps.rules import StepOptions
+from ._steps.step import run_step
 from ._steps.task_run import TaskRun
 
 K = TypeVar("K")

@@ -9,7 +9,7 @@ from typing import Any, Generic, ParamSpec, Self, TypeVar, Unpack
 from uuid import UUID
 
 from ._client import Client
-from ._declarations import is_declarable_name, with_declared_options
+from ._declarations import declared_workflow, is_declarable_name, with_declared_options
 from ._errors import MillpondError, invalid_field
 from ._handle import JobHandle
 from ._operation import arun, run
@@ -66,7 +66,10 @@ class Task(Generic[P, R, C]):
         self._client = client
         self._queue_settings = {key: value for key, value in options.items() if key in ServiceSettings.__annotations__}
         self._options = {key: value for key, value in options.items() if key not in self._queue_settings}
-        self._rules = TaskRules(function, **rules)
+        arguments = dict(rules)
+        if "version" in rules:
+            arguments["workflow"] = declared_workflow(self.name, arguments.pop("version"))
+        self._rules = TaskRules(function, **arguments)
         self._connection: object = None
         self._request_timeout: Duration | None = None
 

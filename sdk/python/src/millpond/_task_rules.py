@@ -7,6 +7,7 @@ from typing import Any, TypeAlias
 from ._codec import Coder
 from ._errors import CodecError, RetryAfterError, TaskTimeout, TerminalError, chosen_outcome, invalid_field
 from ._options import SendOptions, ServiceSettings
+from ._records import Wire
 from ._task_cost import TaskCost
 from ._wire.json import encode
 from ._wire.typed import Types, signature_of
@@ -32,7 +33,10 @@ class TaskOptions(SendOptions, total=False):
     They use no retry, even while the breaker is closed, for up to its `max_open`. They match as for `retry_on`.
     """
     errors: ExceptionTypes
-    """Classes for the stored errors of steps, if they are imported late or have moved. Loaded ones need no entry."""
+    """Classes for the stored errors of steps, if they are imported late or have moved. Loaded ones need no entry.
+
+    In a workflow, an error whose class cannot be found by its name, as with boto3, arrives as its nearest base here.
+    """
     signals: Mapping[str, object]
     """The only signals of the task, each with the type of its data, or None for any JSON. Default: any signal."""
     log_failures: bool
@@ -60,6 +64,9 @@ def take_rule_options(options: Any) -> dict[str, Any]:
 
 
 class TaskRules:
+    workflow: Wire | None = None
+    """For a workflow, its `name` and `version`."""
+
     def __init__(
         self,
         function: Callable[..., object],
@@ -78,7 +85,9 @@ class TaskRules:
         timeout: float | None = None,
         cost: Callable[..., float] | None = None,
         default_cost: int | None = None,
+        workflow: Wire | None = None,
     ) -> None:
+        self.workflow = workflow
         if not isinstance(log_failures, bool):
             raise invalid_field("log_failures", log_failures, "True or False")
         self.logs_failures = log_failures
@@ -102,6 +111,18 @@ class TaskRules:
         self.module = getattr(function, "__module__", None)
         self.retries_timeout = self.retries(TaskTimeout())
         self.timeout_is_outage = self.is_outage(TaskTimeout())
+
+    @property
+    def is_workflow(self) -> bool:
+        return self.workflow is not None
+
+    def require_policy(self, queue_options: Mapping[str, object]) -> None:
+        if self.workflow and (policy := queue_options.get("policy")) in ("short", "stately"):
+            expected = (
+                f"another for the workflow {self.workflow['name']}, because a newer job could take the place of one "
+                "that waits to retry a step: use exclusive or singleton, or give the workflow its own queue"
+            )
+            raise invalid_field("policy", policy, expected)
 
     def require_breaker(self, queue_options: Mapping[str, object], remedy: str) -> None:
         if self._outage_on is not None and queue_options.get("circuit_breaker") in (None, False):

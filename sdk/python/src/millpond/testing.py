@@ -6,10 +6,12 @@ import itertools
 import threading
 from collections.abc import Mapping
 from contextlib import suppress
+from copy import deepcopy
 from typing import Any, Protocol, Self
 
 from ._app import Millpond
 from ._attached import TemporaryStore, on_database
+from ._attempt.state import add_warning
 from ._client import DEFAULT_SCHEMA, Client
 from ._clock import now
 from ._declarations import Declarations
@@ -28,7 +30,7 @@ from ._tasks.completion import NotCommittedError
 from ._tasks.execution import FETCH_FIELDS, Execution, settle_request
 from ._tasks.holds import hold_requests, warn_of_refused_hold
 from ._tasks.inline import RunHere, settle_unfenced, thread_runner
-from ._tasks.registry import Registry, registries
+from ._tasks.registry import Registry, registries, workflows_field
 from ._tasks.unit import TestJob
 from ._wire.names import new_id
 
@@ -118,6 +120,9 @@ class TestServer:
         That includes called jobs, even if the caller would catch their `CallError`. It applies the tasks' declarations,
         and leaves jobs that a limit or breaker holds back. All coroutines share one event loop, also across tests, but
         `adrain` uses the caller's.
+
+        A workflow runs again from the top after every step, its steps are retried without a delay, and a departure
+        fails its job at once.
         """
         deadline = now() + seconds("timeout", timeout)
         for registry in [*registries.values()]:
@@ -126,8 +131,10 @@ class TestServer:
         declared: set[tuple[int, str]] = set()
         yield from self._supervise()
         while found := (yield from self._next_job(declared)) or (yield from self._late_job(declared)):
-            done.append((yield from self._work(*found, raise_errors)))
-            if done[-1].raw.keys() & {"step_count", "caller"}:
+            if not (job := (yield from self._work(*found, raise_errors))):
+                continue
+            done.append(job)
+            if job.raw.keys() & {"step_count", "caller"}:
                 yield from self._supervise()
             if now() >= deadline and (yield from self._ready_queues()):
                 raise MillpondError("drain_timeout", f"jobs are still ready after {timeout} s and {len(done)} attempts")
@@ -186,16 +193,17 @@ class TestServer:
                 if (id(registry), queue) not in declared:
                     declared.add((id(registry), queue))
                     yield from Declarations(self._connection, registry.declared([queue])).apply(None)
-            body = owners[0].fetch_fields(queue) | FETCH_FIELDS
+            versions = {name: each for registry in newest_first[::-1] for name, each in registry.workflows.items()}
+            body = owners[0].fetch_fields(queue) | workflows_field(versions) | FETCH_FIELDS
             fetched = yield from self._connection.request("POST", f"/jobQueues/{queue}:fetch", body)
             for job in fetched["jobs"]:
                 return _registry_for(job, owners[0], newest_first), job
         return None
 
-    def _work(self, registry: Registry, job: Wire, raise_errors: bool) -> Operation[Job]:
+    def _work(self, registry: Registry, job: Wire, raise_errors: bool) -> Operation[Job | None]:
+        """Returns None if the job was released only for a workflow's replay."""
         reports = _Reports(self._connection, job)
-        execution = Execution(registry, job, reports.add)
-        yield _Run(execution)
+        execution = yield from _run_with_replays(registry, job, reports)
         job_path = f"/jobQueues/{job['queue']}/jobs/{job['id']}"
         request = self._connection.request
         verb = execution.settlement.verb
@@ -207,6 +215,8 @@ class TestServer:
         else:
             yield from reports.store()
             yield from self._settle(execution, job)
+        if execution.asks_for_replay:
+            return None
         stored = yield from request("GET", job_path)
         if verb != "release":
             yield RunHere(execution.announcement(event_after(verb, job, stored)))
@@ -227,6 +237,18 @@ class TestServer:
             if (yield from self._connection.request("POST", *settle_request(job["queue"], "fail", [entry])))["ids"]:
                 return
         yield from settle_unfenced(execution, settlement.verb)
+
+
+def _run_with_replays(registry: Registry, job: Wire, reports: "_Reports") -> Operation[Execution]:
+    """Keeps the lease, so that no rate limit counts a replay. Only a release discards the chunks that one repeats."""
+    while True:
+        execution = Execution(registry, deepcopy(job), reports.add)
+        execution.state.replay_every_step()
+        yield _Run(execution)
+        if not execution.asks_for_replay or reports.has_emitted:
+            return execution
+        yield from reports.store()
+        job = job | {"has_run_under_lease": True, "resumed": True}
 
 
 def _clear_holds(held: JobQueue | Limit) -> None:
@@ -256,6 +278,7 @@ class _Reports:
 
     def __init__(self, server: Connection, job: Wire) -> None:
         self.may_commit = False
+        self.has_emitted = False
         self._server = server
         self._job = job
         self._fields: Wire = {}
@@ -273,7 +296,10 @@ class _Reports:
             self._fields["progress"] = value
         elif kind == "log":
             self._fields.setdefault("logs", []).append(value)
+        elif kind == "warning":
+            self._add("log", add_warning(self._fields, value))
         elif kind == "chunk":
+            self.has_emitted = True
             self._chunks.add(value)
         elif kind == "flush":
             run(self.store())

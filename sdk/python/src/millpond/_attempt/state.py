@@ -26,6 +26,8 @@ Report: TypeAlias = Callable[[str, object], object]
 
 # One more than the server's limit in bytes, so that it still marks the line as truncated.
 _LINE_LENGTH_MAX = 4097
+_WARNINGS_MAX = 5
+_WARNING_BYTES_MAX = 500
 
 
 class State(Enum):
@@ -58,6 +60,8 @@ class AttemptState:
         self.has_ended = False
         """Whether the task has returned or raised. In any state, its steps can still be in flight."""
         self.is_stopping = False
+        self.replays_every_step = False
+        """Whether a test helper runs the workflow, from the top after each try of a step, and without retry delays."""
         self.coroutine: asyncio.Task[Any] | None = None
         self._state = State.ACTIVE
 
@@ -117,6 +121,9 @@ class AttemptState:
         """Releases the job before its next step, once those in flight are stored."""
         self.is_stopping = True
 
+    def replay_every_step(self) -> None:
+        self.replays_every_step = self.rules.is_workflow
+
     def end(self) -> None:
         self.has_ended = True
 
@@ -146,6 +153,14 @@ class AttemptState:
 
 def log_line(line: object) -> str:
     return valid_text(str(line)[:_LINE_LENGTH_MAX])
+
+
+def add_warning(report: Wire, message: str) -> str:
+    """Adds a warning to the fields of a report, as far as the server takes it. Returns its line for the job's log."""
+    warnings = report.setdefault("warnings", [])
+    if len(warnings) < _WARNINGS_MAX:
+        warnings.append(message.encode()[:_WARNING_BYTES_MAX].decode(errors="ignore"))
+    return f"warning: {message}"
 
 
 def warn_of_lost_reports(job_id: str, reason: str) -> None:

@@ -16,8 +16,8 @@ _encoder = json.JSONEncoder(sort_keys=True)
 
 
 def digests_of(jobs: Sequence[PreparedJob[Any]]) -> Wire | None:
-    """Returns None for a single child, or if one is invalid, which sending it reports."""
-    if len(jobs) < 2:
+    """Returns None without children, or if one is invalid, which sending it reports."""
+    if not jobs:
         return None
     try:
         digests = {"contents": _hashes([job.queue, *map(job.fields.get, _CONTENT)] for job in jobs)}

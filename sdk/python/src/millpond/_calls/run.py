@@ -9,13 +9,12 @@ from .._records import Wire, replay_of
 from .._steps import waits
 from .._steps.call import Call
 from .._steps.lanes import Lane
+from .._steps.rules import Change
 from .._steps.runner import Steps
 from .digests import digests_of, is_reordered
 from .outcomes import UnusableOutcome, read_outcomes
 from .request import CallRequest
 from .upload import Upload
-
-_REMEDY = "compute its inputs in a step, then retry the job with discard_steps"
 
 
 def run_call(steps: Steps, lane: Lane, request: CallRequest) -> Operation[Any]:
@@ -59,21 +58,17 @@ def run_call(steps: Steps, lane: Lane, request: CallRequest) -> Operation[Any]:
 
 def _check_same_children(steps: Steps, call: Call, total: int, digests: Wire | None) -> None:
     """Results are matched by position, so a replay with another list would mix them up."""
-    subject = f"call {call.key.name!r}"
+    name = call.key.name
+    check = steps.rules.check_children
     if call.entry and (stored := call.entry["call"]["total"]) != total:
-        steps.gate.fail(f"{subject} has {total} jobs, but had {stored} in an earlier run; {_REMEDY}")
+        check(name, Change.POSITIONS, f"call {name!r} has {total} jobs, but had {stored} in an earlier run")
     earlier = replay_of(call.entry).get("digests")
-    if not digests or not earlier:
+    if not digests or not earlier or digests == earlier:
         return
     if is_reordered(digests, earlier):
-        steps.gate.fail(f"{subject} has its jobs in another order than in an earlier run; {_REMEDY}")
-    if digests["contents"] == earlier["contents"]:
-        return
-    # They may differ only in a timestamp.
-    steps.writer.warn(
-        f"{subject} has other jobs than in an earlier run, and gets the results of those; compute its inputs in a step",
-        f"children {call.key.name}",
-    )
+        check(name, Change.POSITIONS, f"call {name!r} has its jobs in another order than in an earlier run")
+    change = Change.IDS if digests["contents"] == earlier["contents"] else Change.CONTENTS
+    check(name, change, f"call {name!r} has other jobs than in an earlier run")
 
 
 def _until_ended(steps: Steps, lane: Lane, call: Call, request: CallRequest, fields: Wire) -> Operation[None]:

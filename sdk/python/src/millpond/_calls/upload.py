@@ -71,6 +71,9 @@ class Upload:
                 raise TerminalError(error.message) from None
             raise
 
+    def _body(self, offset: int) -> Wire:
+        return self._fields | self._steps.writer.workflow_field | {"offset": offset}
+
     def _page_at(self, offset: int) -> list[PreparedJob[Any]]:
         page: list[PreparedJob[Any]] = []
         size = 0
@@ -110,7 +113,7 @@ class Upload:
             def post(path: str, body: Wire) -> Operation[Any]:
                 return self._sender.post(path, lambda traced: body | {"jobs": traced}, jobs, carrier, queues)
 
-            reply = yield from store.call(self._fields | {"offset": offset}, post)
+            reply = yield from store.call(self._body(offset), post)
         self._steps.writer.adopt(self._call, reply)
 
     def _send_inline(
@@ -124,4 +127,4 @@ class Upload:
         for handle, job in zip(handles, jobs[known:], strict=True):
             child = {"queue": handle.queue, "id": handle.id, "existing": not handle.created}
             children.append(job | child | {"is_single": self._request.is_single})
-        self._steps.writer.adopt(self._call, store.call(self._fields | {"offset": offset, "jobs": children}))
+        self._steps.writer.adopt(self._call, store.call(self._body(offset) | {"jobs": children}))

@@ -16,10 +16,12 @@ _FIELDS = {
     "send_id": None,
     "include_limit_delay": None,
     "timed_out": None,
-    "outage": "outage_on or a step's circuit_breaker=False",
-    "discard": "discard_failed_chunks",
+    "warnings": None,
+    "outage": "outage_on or a step's circuit_breaker=False has no effect",
+    "discard": "discard_failed_chunks has no effect",
+    "workflows": "this worker starts no workflow",
 }
-"""Each with the application's option that depends on it."""
+"""Each with what the application loses without it."""
 
 
 class NewerFields:
@@ -32,23 +34,31 @@ class NewerFields:
         refused = {name for name, until in self._refused_until.copy().items() if now() < until}
         while True:
             try:
-                return (yield from request(without(body, refused) if refused else body))
+                response = yield from request(without(body, refused) if refused else body)
             except MillpondError as error:
                 name = (error.field or "").rpartition(".")[2]
                 if error.code != "unknown_field" or name not in _FIELDS or name in refused:
                     raise
+            else:
+                for accepted in (body.keys() & self._refused_until.copy().keys()) - refused:
+                    self._refused_until.pop(accepted, None)
+                return response
             refused.add(name)
             self._refused_until[name] = now() + self._probe_interval
-            if option := _FIELDS[name]:
-                warn_once(f"{option} has no effect, because it needs a newer Millpond server; upgrade it")
+            if loss := _FIELDS[name]:
+                warn_once(f"{loss}, because it needs a newer Millpond server; upgrade it")
+
+    def lacks(self, name: str) -> bool:
+        """Returns whether the server has refused this top-level field, and has not accepted it since."""
+        return name in self._refused_until
 
 
 def without(body: Wire, names: Collection[str]) -> Wire:
-    """Removes these fields from a request and from its jobs and steps, and the chunks that have one."""
+    """Removes these fields from a request and from its jobs, steps and queues, and the chunks that have one."""
     kept = {name: value for name, value in body.items() if name not in names}
     for name in kept.keys() & {"job", "final_job"}:
         kept[name] = without(kept[name], names)
-    for name in kept.keys() & {"jobs", "steps"}:
+    for name in kept.keys() & {"jobs", "steps", "queues"}:
         kept[name] = [without(item, names) for item in kept[name]]
     if "chunks" in kept:
         kept["chunks"] = [chunk for chunk in kept["chunks"] if chunk.keys().isdisjoint(names)]

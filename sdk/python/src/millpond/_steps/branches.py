@@ -42,7 +42,7 @@ class Branches:
 
     def tasks(self, excluded: Container[object] = ()) -> list[asyncio.Task[Any]]:
         tasks = (task for task in asyncio.all_tasks(self.loop) if task not in excluded)
-        return [task for task in tasks if task is self.main or self._owns(task)]
+        return [task for task in tasks if task is self.main or self.owns(task)]
 
     def is_awaited(self, task: asyncio.Task[Any]) -> bool:
         return task is self.main or any(
@@ -51,7 +51,7 @@ class Branches:
             for callback, _ in _callbacks(task)
         )
 
-    def _owns(self, task: asyncio.Task[Any]) -> bool:
+    def owns(self, task: asyncio.Task[Any]) -> bool:
         if hasattr(task, "get_context"):
             return self._is_own(task.get_context())
         # Python 3.11 shows a task's context only beside the callback that wakes it.
@@ -75,7 +75,7 @@ class Branches:
         if future.done():
             return True
         if isinstance(future, asyncio.Task):
-            return future is asyncio.current_task() or self._owns(future)
+            return future is asyncio.current_task() or self.owns(future)
         if children := getattr(future, "_children", None):
             return all(map(self._is_branch, children))
         return any(getattr(callback, "__qualname__", "").startswith("shield.") for callback, _ in _callbacks(future))

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, NamedTuple
 
+from .._clock import call_later
 from .._records import Wire, replay_of
 from .._step_call import StepContext, StepTry, running_step, running_try
 
@@ -124,7 +125,7 @@ class Park:
             elif not woken.done():
                 woken.set_result(None)
 
-        timer = None if self.timeout is None else loop.call_later(self.timeout, wake)
+        timer = None if self.timeout is None else call_later(loop, self.timeout, wake)
         self.call.listen(wake)
         try:
             await woken

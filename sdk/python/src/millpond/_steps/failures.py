@@ -94,8 +94,9 @@ class Failures:
                 self._writer.warn(f"step {call.key.name!r} raised {type(call.error).__name__}, but nothing awaited it")
         for call in self._retried:
             if call.order is None and not (call.task and call.task.cancelling()):
+                awaited = "it" if call.state == "failed" else "its retry"
                 self._writer.warn(
-                    f"step {call.key.name!r} has failed, and the task has ended without awaiting its retry"
+                    f"step {call.key.name!r} has failed, and the task has ended without awaiting {awaited}"
                 )
         for call in self._expected:
             if call.order is None and not (call.task and call.task.cancelling()):
@@ -186,12 +187,12 @@ class Failures:
         if standing := [call for call in calls if call.key.kind == "call" and self._stands(call)]:
             self._writer.warn(
                 f"a retry will not reopen call {standing[0].key.name!r}, because a later step may depend on its "
-                "failure; retry(discard_steps=True) runs the job from the start"
+                f"failure; retry(steps=[{standing[0].key.name!r}]) does"
             )
         elif stored and not repeated and not has_run_steps:
             last = stored[-1]
             if last.key.kind == "run" or last.entry.get("order") != 0:
-                remedy = "no retry repeats; retry(discard_steps=True) runs the job from the start"
+                remedy = f"no retry repeats; retry(steps=[{last.key.name!r}]) does"
             else:
                 remedy = "only a manual retry repeats"
             self._writer.warn(

@@ -53,6 +53,9 @@ class Gate:
             if self.verdict:
                 self.check_verdict()
             self.verdict = verdict
+        if self.attempt.rules.is_workflow:
+            # Its `except` blocks compensate for failed steps, so they must not see this.
+            self.check_verdict()
         _stop_branch(verdict)
 
     def fail(self, message: str) -> NoReturn:

@@ -2,7 +2,9 @@
 
 import asyncio
 import itertools
+import math
 from collections import Counter, defaultdict
+from collections.abc import Callable
 from typing import Any
 
 from .._options import parse_duration
@@ -14,6 +16,9 @@ class Journal:
     def __init__(self, listing: Wire) -> None:
         steps = [step for step in listing.get("steps", []) if step["kind"] != "signal"]
         self.is_empty = not steps
+        self.workflow: Wire | None = listing.get("workflow")
+        """The name and version of the workflow that has stored the first step."""
+        self.refused_signals = [step for step in listing.get("steps", []) if step.get("refused")]
         self.linger = parse_duration(listing.get("linger") or "0s")
         self.calls: dict[StepKey, Call] = {}
         """Those that have not returned."""
@@ -29,8 +34,10 @@ class Journal:
         self._orders = itertools.count(max((step.get("order", 0) for step in steps), default=0) + 1)
         self._last_unordered_start = max((step["start_time"] for step in steps if _is_unordered(step)), default="")
         ordered = [(step["order"], key_of(step)) for step in steps if step.get("order") and not step.get("superseded")]
-        self._expected = sorted(ordered, reverse=True)
-        self._last_order: int = self._expected[0][0] if ordered else 0
+        self._expected: list[tuple[float, StepKey]] = sorted(ordered, reverse=True)
+        self._required: list[tuple[float, StepKey]] = []
+        self._grace = 0.0
+        self._last_order: int = max(ordered)[0] if ordered else 0
         superseded = [step["order"] for step in steps if step.get("order") and step.get("superseded")]
         self._first_emitting_order: int = min([self._last_order, *superseded])
         self._claimed: set[StepKey] = set()
@@ -82,6 +89,31 @@ class Journal:
         while self._expected and (self._expected[-1][0] <= above or self._expected[-1][1] in self._claimed):
             self._expected.pop()
         return bool(self._expected) and self._expected[-1][0] < below
+
+    def require(self, is_required: Callable[[Wire], bool], grace: float) -> None:
+        """Makes the run wait for a call of each such entry, and no other. Those without an order precede anything new."""
+        entries = ((key, step) for key, step in self._entries.items() if is_required(step))
+        self._required = sorted(
+            ((step.get("order") or self._last_order + 0.5, key) for key, step in entries), reverse=True
+        )
+        self._expected = self._required.copy()
+        self._grace = grace
+
+    def first_missing(self, below: float = math.inf) -> StepKey | None:
+        """Returns the first required entry before this order for which no call has asked."""
+        while self._required and self._required[-1][1] in self._claimed:
+            self._required.pop()
+        return self._required[-1][1] if self._required and self._required[-1][0] < below else None
+
+    @property
+    def grace(self) -> float:
+        """The least time for which the run waits for a branch that is not in a call."""
+        return max(self.linger, self._grace if self.first_missing() else 0)
+
+    def first_skipped(self) -> StepKey | None:
+        """Returns a completed step or call for which no call has asked, unless it reacted to a failure that was retried."""
+        completed = (key for key, step in self._entries.items() if step["state"] == "completed")
+        return next((key for key in completed if key.kind in ("run", "call") and not self._causes.get(key)), None)
 
     @property
     def has_unclaimed_entries(self) -> bool:

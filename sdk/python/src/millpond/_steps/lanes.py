@@ -8,12 +8,13 @@ threads are not ordered among each other.
 import asyncio
 import heapq
 import math
-from collections.abc import Iterator
+import threading
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from contextvars import Context
 from weakref import WeakKeyDictionary, WeakSet
 
-from .._clock import now
+from .._clock import call_later, now
 from .._operation import Operation, Sleep
 from .branches import Activity, Branches
 from .call import Call, Park
@@ -34,18 +35,25 @@ _TURNS_MAX = 64
 class Lane:
     """The blocking calls of one thread."""
 
-    def __init__(self, gate: Gate, journal: Journal) -> None:
+    def __init__(self, gate: Gate, journal: Journal, check_progress: Callable[[Call], None]) -> None:
         self.cause: Call | None = None
         """The call to whose outcome the task is reacting."""
         self._gate = gate
         self._journal = journal
+        self._check_progress = check_progress
 
     @property
     def after(self) -> Call | None:
         return self.cause and (self.cause.after if self.cause.error is None else self.cause)
 
+    @property
+    def held_failures(self) -> int:
+        """The number of calls in `deliver_alone`."""
+        return 0
+
     def start(self, call: Call) -> Operation[None]:
         """Returns when a call that has no entry may have its effect."""
+        self._check_progress(call)
         yield from ()
 
     def working(self, call: Call) -> AbstractContextManager[None]:
@@ -66,10 +74,16 @@ class Lane:
 
     def deliver(self, call: Call) -> Operation[None]:
         """Returns when the task may have the call's outcome. A sleep or wait gets its order here."""
+        self._check_progress(call)
         if call.order is None:
             self._journal.place(call)
         self.react_to(call)
         yield from ()
+
+    def deliver_alone(self, call: Call) -> Operation[None]:
+        """Delivers a failure that has no order, once no other step is running or waiting for a retry."""
+        self._gate.check_open()
+        yield from Lane.deliver(self, call)
 
     def deliver_cancellation(self, call: Call) -> Operation[None]:
         yield from ()
@@ -84,20 +98,24 @@ class Lane:
 
     def patience(self, activity: Activity, since: float) -> float:
         """Returns the time until which the run waits for branches that are not in a call."""
-        seconds = max(BUSY_WAIT if activity is Activity.BUSY else GRACE, self._journal.linger) if activity else 0
+        seconds = max(BUSY_WAIT if activity is Activity.BUSY else GRACE, self._journal.grace) if activity else 0
         return self._gate.attempt.time_after(since, seconds)
 
 
 class LoopLane(Lane):
     """The calls that are awaited on one event loop."""
 
-    def __init__(self, gate: Gate, journal: Journal, branches: Branches) -> None:
-        super().__init__(gate, journal)
+    def __init__(
+        self, gate: Gate, journal: Journal, check_progress: Callable[[Call], None], branches: Branches
+    ) -> None:
+        super().__init__(gate, journal, check_progress)
         self.branches = branches
         self.contestants: WeakSet[object] = WeakSet()
         """The tasks that have been in a race."""
         self._parked: set[Call] = set()
         self._starting: list[Call] = []
+        self._failed: dict[Call, None] = {}
+        """The steps whose failures wait for the others, in the order in which they failed."""
         self._arrived: set[Call] = set()
         """The ended sleeps and waits that have no order yet."""
         self._placed: set[Call] = set()
@@ -111,13 +129,17 @@ class LoopLane(Lane):
         self._replayed_order = 0
         self._skips_gaps = False
         self._held_since = math.inf
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: asyncio.TimerHandle | threading.Timer | None = None
         self._turns: int | None = None
         """The iterations since the last change, or None once the task has reacted to it."""
 
     @property
     def is_reacting(self) -> bool:
         return self._turns is not None
+
+    @property
+    def held_failures(self) -> int:
+        return len(self._failed)
 
     def activities(self) -> dict[object, Activity]:
         return self.branches.activities({call.task for call in self._journal.calls.copy().values()})
@@ -127,6 +149,7 @@ class LoopLane(Lane):
         if (call.key.kind != "run" or not self._journal.is_empty) and not self._is_alone(call):
             self._starting.append(call)
             yield from self._park(call)
+        yield from super().start(call)
 
     @contextmanager
     def working(self, call: Call) -> Iterator[None]:
@@ -168,6 +191,19 @@ class LoopLane(Lane):
             self.hold(call)
             yield from self._park(call)
         yield from super().deliver(call)
+        self._note_order(call)
+
+    def deliver_alone(self, call: Call) -> Operation[None]:
+        if not self._is_alone(call):
+            self._failed[call] = None
+            yield from self._park(call)
+            # A branch that awaited something else can have started a step since the release.
+            while self._has_running_step():
+                yield from self._park(call)
+        yield from super().deliver_alone(call)
+        self._note_order(call)
+
+    def _note_order(self, call: Call) -> None:
         if call.task and call.task is not self.branches.main:
             self._last_orders[call.task] = call.order or 0
 
@@ -202,6 +238,7 @@ class LoopLane(Lane):
         self._parked.discard(call)
         self._placed.discard(call)
         self._arrived.discard(call)
+        self._failed.pop(call, None)
         if call in self._starting:
             self._starting.remove(call)
         if self._journal.calls or self.after or call.task is not self.branches.main:
@@ -255,6 +292,9 @@ class LoopLane(Lane):
         if self._waits_for_gap(first):
             self._check_later()
             return
+        if self._failed and not (first or self._starting or self._creating or self._has_running_step()):
+            self._release(next(iter(self._failed)))
+            return
         if not first and not self._creating:
             self._place_arrived()
             first = self._first()
@@ -266,6 +306,9 @@ class LoopLane(Lane):
             for call in self._starting:
                 self._release(call)
             self._starting.clear()
+
+    def _has_running_step(self) -> bool:
+        return any(call.key.kind == "run" and call not in self._failed for call in self._journal.calls.copy().values())
 
     def _first(self) -> Call | None:
         while self._queue and self._queue[0][2] not in self._placed:
@@ -305,7 +348,7 @@ class LoopLane(Lane):
         return self._gate.is_open and now() < self.patience(activity, self._held_since)
 
     def _check_later(self) -> None:
-        self._timer = self.branches.loop.call_later(CHECK_INTERVAL, self._schedule, context=Context())
+        self._timer = call_later(self.branches.loop, CHECK_INTERVAL, self._schedule, Context())
 
 
 def _cancellations(call: Call) -> int:

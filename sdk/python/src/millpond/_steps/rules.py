@@ -1,13 +1,41 @@
 """The decisions that depend on what a task means by its calls and errors. The runner delegates them all."""
 
+from collections.abc import Callable, Iterable
+from enum import Enum, auto
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
+from .._operation import Operation
 from .._records import Wire
 from .._step_call import StepContext
 from .call import Call
 from .lanes import Lane
 from .raised import Raised
+
+
+class StepOptions(NamedTuple):
+    retries: int | None = None
+    retry_delay: float | None = None
+    result_type: object = None
+    circuit_breaker: bool = True
+    discard_failed_chunks: bool = False
+    discards_result: bool = False
+
+
+class Change(Enum):
+    """How the children of a call differ from those of an earlier run."""
+
+    POSITIONS = auto()
+    """Their number or order."""
+    CONTENTS = auto()
+    IDS = auto()
+
+
+class StepResults(Protocol):
+    def dump(self, result: object) -> tuple[Wire, str | None]:
+        """Returns the fields to store, and what an older server would lose of them."""
+
+    def load(self, entry: Wire) -> Any: ...
 
 
 class IdempotencyKey(Protocol):
@@ -27,6 +55,12 @@ class IdempotencyKey(Protocol):
 class StepRules(Protocol):
     """The rules for one run of a task."""
 
+    default_retries: int | None
+    holds_failures: bool
+    """Whether a step's failure is stored at once, and received in its stored form when no other step is running."""
+    stores_cancellations: bool
+    """Whether a step that a timer has cancelled gets that as its outcome."""
+
     def passed_on(self, error: BaseException, raised: Raised) -> list[Call]:
         """Returns the calls whose errors the task passes on by raising this one."""
 
@@ -36,11 +70,8 @@ class StepRules(Protocol):
     def key_of(self, call: Call, function: partial[object], *, has_retries: bool) -> IdempotencyKey:
         """Chooses a step's key. It is called once for each `job.step`, also in a replay."""
 
-    def describe_result(self, result: object, *, is_json: bool) -> Wire:
-        """Returns the fields of `replay` from which `restore_result` rebuilds a result that has no stated type."""
-
-    def restore_result(self, name: str, replay: Wire) -> Any:
-        """Raises `Unsupported` if the task gets the stored JSON instead."""
+    def results_of(self, name: str, function: Callable[..., object], options: StepOptions) -> StepResults:
+        """Fails the job for an invalid function or type, before the function has run."""
 
     def describe_error(self, call: Call, error: BaseException) -> Wire:
         """Returns the fields of `replay` from which `restore_error` rebuilds the error."""
@@ -53,8 +84,32 @@ class StepRules(Protocol):
     def may_release(self, lanes: list[Lane]) -> bool:
         """Returns whether a stopping worker may release the job before a step that has no `retries`."""
 
-    def note_start(self, kind: str, task: object) -> None:
-        """Notes that a branch opens a step, sleep, wait or call, whether new or replayed."""
+    def cause_in(self, lane: Lane) -> Call | None:
+        """Returns the failure to which the next call is linked, so that its name is numbered apart from others."""
+
+    def check_progress(self, call: Call | None) -> None:
+        """Halts the run if it may not start or receive this call, or else be suspended or complete its job."""
+
+    def check_children(self, name: str, change: Change, problem: str) -> None:
+        """Halts the run if a call may not get the results of its stored children."""
+
+    def screen_signals(self, wait: Call, load: Callable[[object], object]) -> Operation[None]:
+        """Lets an unreceived wait exchange its signal, given the conversion that validates one."""
+
+    def check_mismatch(self, problem: str) -> None:
+        """Halts the run if the task may not get an error for a signal that does not fit its type."""
+
+    def release_fields(self, waiting: Iterable[Call]) -> Wire:
+        """Returns what a suspension at these calls adds to `:release`."""
+
+    def note_begin(self) -> None:
+        """Notes that this thread is about to call the task's function."""
+
+    def check_end(self, error: Exception | None) -> None:
+        """Halts the run if the task may not return here, or raise this error."""
+
+    def note_start(self, lane: Lane, kind: str, names: list[str]) -> None:
+        """Notes that a branch opens a step, sleep, wait or call, whether new or replayed. It can halt the run."""
 
     def note_failure(self, call: Call, error: BaseException) -> None: ...
 

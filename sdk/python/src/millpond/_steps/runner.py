@@ -10,9 +10,10 @@ import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from contextvars import Context
+from typing import TypeAlias
 
 from .._attempt.state import AttemptState
-from .._errors import JobSuspended, MillpondError, TerminalError, invalid_field, leaves
+from .._errors import DepartureError, JobSuspended, MillpondError, TaskInterrupted, TerminalError, invalid_field, leaves
 from .._operation import Operation, Sleep
 from .._records import Wire
 from .._running import running
@@ -30,6 +31,9 @@ from .rules import StepRules
 from .suspension import Suspension
 from .writer import POLL_INTERVAL, Write, Writer
 
+AnnounceRetry: TypeAlias = Callable[[AttemptState, str, Exception, float], Operation[None]]
+"""Reports a failed try of a workflow's step that will be retried, given its name, error and duration."""
+
 _NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+")
 _NAME_BYTES_MAX = 255
 _REFUSED_CALLS_MAX = 10
@@ -45,7 +49,9 @@ class Steps:
         emitter: Emitter,
         logbook: Logbook,
         stubs: Mapping[str, Callable[..., object]],
+        announce_retry: AnnounceRetry,
     ) -> None:
+        self.announce_retry = announce_retry
         self.attempt = attempt
         self.emitter = emitter
         self.stubs = stubs
@@ -54,8 +60,8 @@ class Steps:
         self.gate = Gate(attempt)
         self.journal = Journal(listing)
         self.writer = Writer(self.gate, store, listing, emitter)
-        self.suspension = Suspension(self.gate, self.journal, self.writer, store)
         self.rules = create_rules(self.gate, self.journal, self.writer, store.scope)
+        self.suspension = Suspension(self.gate, self.journal, self.writer, store, self.rules)
         self.failures = Failures(self.gate, self.journal, self.writer, store, self.rules)
         self.has_cancelled_task = False
         self._logbook = logbook
@@ -71,9 +77,16 @@ class Steps:
         owner = asyncio.get_running_loop() if is_async else threading.current_thread()
         if lane := self._lanes.get(owner):
             return lane
+        check = self.rules.check_progress
         if is_async:
-            lane = LoopLane(self.gate, self.journal, Branches(_branch_test(), self.attempt.coroutine))
-        return self._lanes.setdefault(owner, lane or Lane(self.gate, self.journal))
+            lane = LoopLane(self.gate, self.journal, check, Branches(_branch_test(), self.attempt.coroutine))
+        return self._lanes.setdefault(owner, lane or Lane(self.gate, self.journal, check))
+
+    @property
+    def waits_for_release(self) -> bool:
+        """Whether the run has departed, and another release may take the job. A test or an inline job has no other."""
+        has_workers = isinstance(self.store, ServerSteps) and not self.attempt.replays_every_step
+        return has_workers and isinstance(self.gate.verdict, DepartureError)
 
     def may_release(self) -> bool:
         return self.rules.may_release(list(self._lanes.values()))
@@ -92,8 +105,8 @@ class Steps:
             with self.gate.lock:
                 if self.gate.is_open:
                     task = current_task() if isinstance(lane, LoopLane) else None
-                    self.rules.note_start(kind, task)
-                    return [self.journal.open(kind, name, lane.after, task) for name in names]
+                    self.rules.note_start(lane, kind, names)
+                    return [self.journal.open(kind, name, self.rules.cause_in(lane), task) for name in names]
                 self.suspension.note_late_branch()
             if self._is_settled:
                 yield from self.suspension.wake_for_late_branch(is_settled=True)
@@ -112,6 +125,23 @@ class Steps:
 
     def note_effect(self) -> None:
         self._has_run_steps = True
+
+    def note_try_end(self) -> None:
+        if self.attempt.replays_every_step:
+            self.attempt.stop_between_steps()
+
+    def check_completion(self) -> None:
+        """Precedes `complete()`, whose commit no verdict could undo."""
+        self.rules.check_progress(None)
+        self._replay_for_test()
+
+    def check_end(self, error: BaseException | None) -> None:
+        """Leaves any verdict to `raise_verdict`."""
+        if self.gate.is_open and (error is None or isinstance(error, Exception)):
+            with suppress(TaskInterrupted, JobSuspended):
+                self.rules.check_end(error)
+                if error is None:
+                    self._replay_for_test()
 
     def note_end(self, error: BaseException | None) -> None:
         self._has_raised = error is not None
@@ -164,6 +194,8 @@ class Steps:
             elif self.gate.refusal and self.gate.verdict is self.gate.refusal:
                 blame = yield from self.failures.after_error(self.gate.refusal, has_run_steps=self._has_run_steps)
                 return blame._replace(is_refused_repeat=True)
+            elif self.waits_for_release:
+                return Blame({"departed": True})
             elif error is None:
                 yield from self.failures.after_return()
             elif not self.gate.verdict:
@@ -215,6 +247,10 @@ class Steps:
             return
         yield from self.suspension.wake_for_late_branch(is_settled=False)
         self.suspension.limit_for_working_branch()
+
+    def _replay_for_test(self) -> None:
+        if self.attempt.replays_every_step and self.attempt.is_stopping:
+            self.gate.suspend("the test replays the workflow after its last step", {})
 
     def _in_flight(self) -> list[Call]:
         return [call for call in self.journal.calls.copy().values() if call.state != "pending"]

@@ -3,7 +3,7 @@
 import asyncio
 import functools
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any
 
 from .._clock import now
 from .._errors import RetryAfterError, SnoozeError, chosen_outcome
@@ -12,32 +12,21 @@ from .._operation import Operation, Shielded, Sleep
 from .._options import duration, given
 from .._records import Wire, replay_of
 from .._wire.stored_error import stored_error
-from .._wire.typed import result_types
 from .branches import has_outlived_gather
 from .call import Call, StepCall
 from .lanes import CHECK_INTERVAL, GRACE, Lane
-from .results import Results
+from .rules import StepOptions, StepResults
 from .runner import Steps
 from .writer import Write
-
-
-class StepOptions(NamedTuple):
-    retries: int | None = None
-    retry_delay: float | None = None
-    result_type: object = None
-    circuit_breaker: bool = True
-    discard_failed_chunks: bool = False
 
 
 def run_step(
     steps: Steps, lane: Lane, options: StepOptions, name: str, function: Callable[..., object], args: Any, kwargs: Any
 ) -> Operation[Any]:
-    is_typed = steps.attempt.rules.is_typed
-    types = steps.gate.checked(f"step {name!r}:", lambda: result_types(function, is_typed, options.result_type))
+    results = steps.rules.results_of(name, function, options)
     [call] = yield from steps.open(lane, "run", [name])
     try:
         bound = functools.partial(steps.stubs.get(name, function), *args, **kwargs)
-        results = Results(steps.gate, steps.rules, name, types)
         return (yield from _Step(steps, lane, call, options, bound, results).run())
     finally:
         steps.close(lane, call)
@@ -51,7 +40,7 @@ class _Step:
         call: Call,
         options: StepOptions,
         function: "functools.partial[object]",
-        results: Results,
+        results: StepResults,
     ) -> None:
         self._steps = steps
         self._gate = steps.gate
@@ -60,12 +49,13 @@ class _Step:
         self._call = call
         self._name = call.key.name
         self._options = options
+        self._retries = steps.rules.default_retries if options.retries is None else options.retries
         self._function = function
         self._results = results
         self._error: BaseException | None = None
         self._started = now()
         self._duration = 0.0
-        self._key = steps.rules.key_of(call, function, has_retries=options.retries is not None)
+        self._key = steps.rules.key_of(call, function, has_retries=self._retries is not None)
         steps.failures.note_step(call, has_breaker=options.circuit_breaker)
 
     def run(self) -> Operation[Any]:
@@ -73,21 +63,28 @@ class _Step:
         try:
             if self._was_interrupted:
                 yield from self._await_cancellation()
-            while call.order is None:
+            while call.order is None and call.state != "failed":
                 if self._is_retry:
                     self._steps.failures.note_retry(call)
                 if call.state == "pending":
                     yield from self._steps.suspension.until_one_ends(self._lane, [call])
                 yield from self._try()
-            yield from self._lane.deliver(call)
+            is_unreceived = call.order is None
+            if is_unreceived:
+                self._steps.failures.note_retry(call)
+            yield from (self._lane.deliver_alone if is_unreceived else self._lane.deliver)(call)
         except asyncio.CancelledError as cancellation:
             yield from self._lane.deliver_cancellation(call)
-            self._note_cancellation(cancellation)
+            if self._steps.rules.stores_cancellations:
+                self._note_cancellation(cancellation)
             raise
         if call.state == "completed":
             return self._results.load(call.entry)
-        error = self._steps.rules.restore_error(call) if self._error is None else self._error
-        if call.state == "absent":
+        rules = self._steps.rules
+        error = rules.restore_error(call) if self._error is None or rules.holds_failures else self._error
+        if is_unreceived:
+            self._steps.defer(Write(call, {"number": call.entry["number"], "order": call.order}, has_replay=False))
+        elif call.state == "absent":
             self._steps.defer(Write(call, self._failure(error) | {"order": call.order}))
         self._steps.failures.add(call, error)
         raise error
@@ -98,15 +95,19 @@ class _Step:
 
     @property
     def _is_retry(self) -> bool:
-        return bool(self._options.retries and self._call.entry)
+        return bool(self._retries and self._call.entry)
 
     @property
     def _try_number(self) -> int:
         return int(self._call.entry.get("tries", 0)) + 1
 
+    @property
+    def _is_last_try(self) -> bool:
+        return self._try_number - int(self._call.entry.get("tries_refunded", 0)) > (self._retries or 0)
+
     def _may_release(self) -> bool:
         """A task has to expect a suspension at a step with retries, but not at any other."""
-        return bool(self._options.retries) or self._steps.may_release()
+        return bool(self._retries) or self._steps.may_release()
 
     def _try(self) -> Operation[None]:
         call = self._call
@@ -133,6 +134,7 @@ class _Step:
                 if error is not self._error or error is self._gate.verdict or self._attempt.is_cancelled:
                     raise
                 yield from self._fail(error)
+            self._steps.note_try_end()
 
     def _run_function(self) -> Operation[None]:
         self._started = now()
@@ -155,7 +157,7 @@ class _Step:
         yield Shielded(self._store_in_order(fields | {"duration": duration(self._duration)}, feature))
 
     def _fail(self, error: Exception) -> Operation[None]:
-        retries = self._options.retries
+        retries = self._retries
         if retries is None:
             yield from self._lane.place(self._call)
             return
@@ -164,20 +166,36 @@ class _Step:
             self._gate.add_snooze(error)
             self._gate.suspend(f"step {self._name!r} has snoozed the job", {"delay": duration(outcome.delay)})
         is_outage = self._attempt.rules.is_outage(error) if self._options.circuit_breaker else False
+        delay = outcome.delay if isinstance(outcome, RetryAfterError) else self._options.retry_delay
+        if self._steps.rules.holds_failures:
+            yield from self._store_unreceived(error, is_outage, 0 if self._attempt.replays_every_step else delay)
+            return
         fields = self._failure(error) | given(outage=is_outage)
         feature = f"step {self._name!r} raised {fields['error']['name']}, and its option `retries`"
         if not retries or not self._attempt.rules.retries(error):
             yield Shielded(self._store_in_order(fields | {"final": True}, feature))
             return
-        delay = outcome.delay if isinstance(outcome, RetryAfterError) else self._options.retry_delay
         if delay is not None:
             fields["retry_delay"] = duration(delay)
-        if fields["tries"] - self._call.entry.get("tries_refunded", 0) > retries:
+        if self._is_last_try:
             yield Shielded(self._store_last_try(fields, feature))
         else:
             # With `replay` and no delay, a circuit breaker would ignore it as the error of a step without retries.
             has_replay = fields.get("retry_delay") != duration(0)
             yield Shielded(self._store(fields | {"retry": True}, feature, has_replay=has_replay))
+
+    def _store_unreceived(self, error: Exception, is_outage: bool | None, delay: float | None) -> Operation[None]:
+        """Stores a failed try of a workflow's step. A final one has the order 0 until something depends on it."""
+        retry = given(outage=is_outage, retry_delay=None if delay is None else duration(delay))
+        if not self._attempt.rules.retries(error):
+            fields = self._failure(error) | given(outage=is_outage) | {"final": True, "order": 0}
+        elif self._is_last_try:
+            fields = self._failure(error) | retry | {"final": True, "exhausted": True, "order": 0}
+        else:
+            fields = self._shown(error) | retry | {"retry": True}
+        yield Shielded(self._store(fields, None, has_replay="replay" in fields))
+        if self._call.state != "failed":
+            yield from self._steps.announce_retry(self._attempt, self._name, error, self._duration)
 
     def _store_last_try(self, fields: Wire, feature: str) -> Operation[None]:
         """While a circuit breaker is open, the server refunds the try, and the step has no outcome after all."""
@@ -194,12 +212,10 @@ class _Step:
 
     def _failure(self, error: BaseException, **replay: object) -> Wire:
         described = self._steps.rules.describe_error(self._call, error)
-        return {
-            "error": stored_error(error),
-            "tries": self._try_number,
-            "duration": duration(self._duration),
-            "replay": described | {"attempt": self._attempt.retry_count} | replay,
-        }
+        return self._shown(error) | {"replay": described | {"attempt": self._attempt.retry_count} | replay}
+
+    def _shown(self, error: BaseException) -> Wire:
+        return {"error": stored_error(error), "tries": self._try_number, "duration": duration(self._duration)}
 
     def _note_cancellation(self, cancellation: asyncio.CancelledError) -> None:
         """A replay repeats a cancellation that reacts to an outcome. Any other, such as a timeout, has to be stored."""

@@ -15,6 +15,7 @@ from .call import Call, Park, current_branch
 from .gate import Gate
 from .journal import Journal
 from .lanes import CHECK_INTERVAL, GRACE, Lane, LoopLane
+from .rules import StepRules
 from .timeouts import Timeouts
 from .writer import POLL_INTERVAL, Writer
 
@@ -26,7 +27,9 @@ _RESUME_AFTER = "60s"
 
 
 class Suspension:
-    def __init__(self, gate: Gate, journal: Journal, writer: Writer, store: InlineSteps | ServerSteps) -> None:
+    def __init__(
+        self, gate: Gate, journal: Journal, writer: Writer, store: InlineSteps | ServerSteps, rules: StepRules
+    ) -> None:
         self.waiting: dict[Call, object] = {}
         """The calls that cannot go on, with their branches."""
         self.timeouts = Timeouts()
@@ -34,6 +37,7 @@ class Suspension:
         self._journal = journal
         self._writer = writer
         self._store = store
+        self._rules = rules
         self._watchers: dict[Lane, dict[Call, None]] = {}
         """The first call of each lane polls for the others."""
         self._refresh_at = math.inf
@@ -134,10 +138,15 @@ class Suspension:
         with self._gate.lock:
             if not self._gate.is_open:
                 return
-            if change_count == self._change_count and len(self.waiting) == len(self._journal.calls):
+            if change_count == self._change_count and self._blocked_count(lane) == len(self._journal.calls):
                 self._suspend_if_idle(lane)
         if now() >= self._refresh_at:
             yield from self._gate.guard(self._refresh())
+
+    def _blocked_count(self, lane: Lane) -> int:
+        """A failure that waits for another step's retry stays stored for the next run."""
+        is_held = lane.held_failures and any(call.key.kind == "run" for call in self.waiting)
+        return len(self.waiting) + (lane.held_failures if is_held else 0)
 
     def _refresh(self) -> Operation[None]:
         calls = [call for call in self.waiting.copy() if call.state == "pending"]
@@ -170,13 +179,15 @@ class Suspension:
                 f"the asyncio timeout around the {cut.key.kind} {cut.key.name!r} cannot expire while the job is "
                 "suspended; pass `timeout=` to a wait or call, or use job.race() with a sleep"
             )
+        self._rules.check_progress(None)
         self._suspended_at = now()
         self._unwinding.update(self.waiting.values())
         kind, name, _ = next(iter(self.waiting)).key
         reason = f"the job is suspended at the {'retry of step' if kind == 'run' else kind} {name!r}"
         for call in self.waiting:
             call.wake()
-        self._gate.suspend(reason, {"wait_for": sorted(call.entry["number"] for call in self.waiting)})
+        numbers = sorted(call.entry["number"] for call in self.waiting)
+        self._gate.suspend(reason, {"wait_for": numbers} | self._rules.release_fields(self.waiting))
 
     def _is_loop_idle(self, lane: LoopLane) -> bool:
         activities = lane.activities()

@@ -1,6 +1,6 @@
 """One run of a task: what `JobContext` and the worker share besides the attempt's state.
 
-Most tasks have no steps, so the runner is created only from stored steps, or by the first step, sleep, wait or call.
+Most tasks have no steps, so a task's runner is created only from stored steps, or by the first step, sleep, wait or call.
 """
 
 import asyncio
@@ -22,12 +22,17 @@ from .emitter import Emitter
 from .inferred.rules import InferredRules
 from .lanes import Lane
 from .logbook import Logbook
-from .runner import Steps
+from .runner import AnnounceRetry, Steps
+from .strict.rules import StrictRules
 
 Postpone: TypeAlias = Callable[[AttemptState, str], Operation[Wire | None]]
 """Leaves a job to another worker, given the reason. Returns the fields of its release, or None after too long a wait."""
 
 _creating_steps = threading.Lock()
+
+
+def _ignore_retry(*_: object) -> Operation[None]:
+    yield from ()
 
 
 class TaskRun:
@@ -50,6 +55,7 @@ class TaskRun:
 
     def __init__(self, attempt: AttemptState) -> None:
         self.attempt = attempt
+        self._announce_retry: AnnounceRetry = _ignore_retry
         self.emitter = Emitter(attempt)
         self.logbook = Logbook(attempt.report)
 
@@ -57,6 +63,11 @@ class TaskRun:
     def retry_limit(self) -> int:
         """It rises when a step that failed an attempt succeeds."""
         return max(int(self.attempt.job["retry_limit"]), self.steps.store.retry_limit if self.steps else 0)
+
+    @property
+    def version(self) -> int:
+        stored = self.steps.journal.workflow if self.steps else self.attempt.job.get("workflow")
+        return int((stored or self.attempt.rules.workflow or {}).get("version", 1))
 
     def may_retry_after(self, error: BaseException) -> bool:
         is_final = self.steps is not None and self.steps.failures.is_final(error)
@@ -67,6 +78,9 @@ class TaskRun:
 
     def postpone_with(self, postpone: Postpone) -> None:
         self._postpone = postpone
+
+    def announce_retries_with(self, announce: AnnounceRetry) -> None:
+        self._announce_retry = announce
 
     def isolate(self, steps: InlineSteps, stubs: Mapping[str, Callable[..., object]]) -> None:
         """For a unit test, keeps the steps in memory and replaces their functions by name."""
@@ -127,6 +141,8 @@ class TaskRun:
             if needs_source and (failed := attempt.client.inline_steps.get(source["id"])):
                 self._source_input = failed.input
         if not has_steps and not (needs_source and source.get("has_input")):
+            if attempt.rules.is_workflow:
+                self.use_steps().gate.check_verdict()
             return
         store = self._open_store()
         listing = yield from store.load()
@@ -180,8 +196,15 @@ class TaskRun:
             if self.steps:
                 await arun(self.steps.join())
 
+    def note_begin(self) -> None:
+        """Precedes the call of the task's function, inside all of its middleware."""
+        if self.steps:
+            self.steps.rules.note_begin()
+
     def note_end(self) -> None:
         if self.steps and not self.attempt.has_ended:
+            if not self.refusal:
+                self.steps.check_end(sys.exception())
             self.steps.note_end(sys.exception())
             if self.steps.gate.is_open:
                 self.logbook.end()
@@ -200,7 +223,8 @@ class TaskRun:
 
     def _create_steps(self, store: InlineSteps | ServerSteps, listing: Wire) -> Steps:
         """Chooses the rules, which nothing else may import."""
-        return Steps(self.attempt, store, listing, InferredRules, self.emitter, self.logbook, self._stubs)
+        rules = StrictRules if self.attempt.rules.is_workflow else InferredRules
+        return Steps(self.attempt, store, listing, rules, self.emitter, self.logbook, self._stubs, self._announce_retry)
 
     def _open_store(self) -> InlineSteps | ServerSteps:
         attempt = self.attempt

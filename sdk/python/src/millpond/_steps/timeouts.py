@@ -1,4 +1,4 @@
-"""Finds the asyncio timeouts around sleeps and waits, which cannot expire while the job is suspended."""
+"""Finds the asyncio timeouts around steps, sleeps and waits, which cannot expire while the job is suspended."""
 
 import asyncio
 import gc
@@ -48,6 +48,17 @@ class Timeouts:
                 if calls and all(expiry < self._ends.get(call, -math.inf) for call in calls):
                     return calls[0]
         return None
+
+
+def is_inside_timeout(branches: Branches, task: asyncio.Task[Any]) -> bool:
+    """Returns whether a timeout of the job can cancel the running task."""
+    timers = scheduled_timeouts(branches.loop)
+    if task in timers or task is branches.main:
+        return task in timers
+    outer = [each for each in timers if isinstance(each, asyncio.Task) and branches.is_awaited(each)]
+    if branches.main and _block_expiry(branches.main) < math.inf:
+        outer.append(branches.main)
+    return any(task in _awaited_by(each) for each in outer if each is branches.main or branches.owns(each))
 
 
 def scheduled_timeouts(loop: asyncio.AbstractEventLoop) -> dict[object, float]:

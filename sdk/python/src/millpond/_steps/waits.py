@@ -6,7 +6,7 @@ import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
-from typing import Any, TypeVar, cast
+from typing import Any, TypeAlias, TypeVar, cast
 
 from .._errors import MillpondError, SignalTimeoutError, TerminalError, delay_seconds, invalid_field
 from .._operation import Operation, Shielded
@@ -23,6 +23,8 @@ from .writer import Write
 
 K = TypeVar("K")
 T = TypeVar("T")
+_Loaders: TypeAlias = Mapping[str, Callable[[object], object]]
+"""By the name of a signal, the conversion that validates its data."""
 
 _racing: contextvars.ContextVar[Steps | None] = contextvars.ContextVar("millpond_race", default=None)
 
@@ -34,7 +36,7 @@ def sleep(
     if isinstance(length, datetime) and length < datetime.now(UTC):
         # It ends only now, but must win a race against the signals that were sent after its time.
         fields["replay"] = {"due": length.isoformat()}
-    yield from _first_of(steps, lane, "sleep", [name], fields, is_deprecated)
+    yield from _first_of(steps, lane, "sleep", [name], fields, {}, is_deprecated)
 
 
 def sleep_until(steps: Steps, lane: Lane, name: str, time: datetime) -> Operation[None]:
@@ -60,7 +62,7 @@ def receive(
     loaders = steps.gate.checked(
         f"wait {shown}:", lambda: {name: load_as("data", declared(name, hint)) for name in names}
     )
-    call = yield from _first_of(steps, lane, "wait", names, fields, is_deprecated)
+    call = yield from _first_of(steps, lane, "wait", names, fields, loaders, is_deprecated)
     try:
         if call.state == "timed_out":
             raise SignalTimeoutError(f"the signal {shown} did not arrive in time")
@@ -97,7 +99,7 @@ async def race(steps: Steps, contestants: Mapping[K, Awaitable[T]]) -> tuple[K, 
 
 
 def _first_of(
-    steps: Steps, lane: Lane, kind: str, names: list[str], fields: Wire, is_deprecated: bool
+    steps: Steps, lane: Lane, kind: str, names: list[str], fields: Wire, loaders: _Loaders, is_deprecated: bool
 ) -> Operation[Call]:
     calls = yield from steps.open(lane, kind, names)
     is_race = len(calls) > 1 or _racing.get() is steps
@@ -112,7 +114,7 @@ def _first_of(
             task = None if is_deprecated else calls[0].task
             seconds = seconds_left(calls[0], fields.get("duration"), is_new=calls[0] in absent)
             with steps.suspension.timeouts.watch(calls[0], task, seconds) if task else nullcontext():
-                yield from steps.suspension.until_one_ends(lane, calls)
+                yield from _until_one_ends(steps, lane, calls, loaders)
             winner = min((call for call in calls if call.state != "pending"), key=lambda call: call.arrival)
         yield from lane.deliver(winner)
     except asyncio.CancelledError:
@@ -129,6 +131,15 @@ def _first_of(
     finally:
         for call in calls:
             steps.close(lane, call)
+
+
+def _until_one_ends(steps: Steps, lane: Lane, calls: list[Call], loaders: _Loaders) -> Operation[None]:
+    while True:
+        for call in calls if loaders else ():
+            yield from steps.rules.screen_signals(call, loaders[call.key.name])
+        if any(call.state != "pending" for call in calls):
+            return
+        yield from steps.suspension.until_one_ends(lane, calls)
 
 
 def seconds_left(call: Call, length: str | None, *, is_new: bool) -> float:
@@ -149,7 +160,7 @@ def _create(steps: Steps, lane: Lane, calls: list[Call], fields: Wire, is_deprec
         fields = _in_race(fields)
     yield from lane.start(first)
     if first.key.kind == "wait" and steps.suspension.has_abandoned_wait(lane, first.key.name):
-        steps.writer.warn(
+        steps.writer.warn_of_guess(
             f"an earlier wait for {first.key.name!r}, which nothing awaits, takes the next signal; cancel its task, "
             "or use job.race()",
             f"abandoned {first.key.name}",
@@ -191,6 +202,7 @@ def _parse(steps: Steps, call: Call, load: Callable[[object], object]) -> object
         value = load(data)
     except MillpondError as error:
         message = f"signal {call.key.name!r}: {error}"
+        steps.rules.check_mismatch(message)
         record_receipt(steps, call, replay={"mismatch": message})
         raise TerminalError(message) from None
     if value is not data:

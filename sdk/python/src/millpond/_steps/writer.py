@@ -8,6 +8,7 @@ import logging
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from .._attempt.state import log_line
 from .._errors import TerminalError
 from .._operation import Operation, Shielded, Sleep
 from .._records import Wire, replay_of
@@ -39,6 +40,9 @@ class Writer:
     def __init__(self, gate: Gate, store: InlineSteps | ServerSteps, listing: Wire, emitter: Emitter) -> None:
         self.is_older_server = False
         self.has_stored = False
+        workflow = gate.attempt.rules.workflow
+        self.workflow_field: Wire = {"workflow": workflow} if workflow and not listing.get("workflow") else {}
+        """What each write adds, until a response shows that the server has the job's first step."""
         self._gate = gate
         self._store = store
         self._emitter = emitter
@@ -84,7 +88,13 @@ class Writer:
     def adopt(self, call: Call, reply: Wire) -> None:
         """Takes the reply to `:call`."""
         self.has_stored |= reply["outcome"] == "stored"
+        self.workflow_field = {}
         call.adopt(reply["step"])
+
+    def exchange_signal(self, wait: Call, fields: Wire) -> Operation[None]:
+        """Refuses or accepts a signal. The reply has the whole wait."""
+        [reply] = yield from self._store.write([wait.key._asdict() | {"number": wait.entry["number"]} | fields])
+        wait.adopt(reply["step"])
 
     def refresh(self, calls: list[Call]) -> Operation[None]:
         """Reads the entries of pending calls again."""
@@ -98,13 +108,23 @@ class Writer:
 
     def warn(self, message: str, topic: str | None = None) -> None:
         """A topic is stored with the next step, so that later runs do not repeat its warning."""
+        if self._log_once(message, topic):
+            self._gate.attempt.log_notice(f"warning: {message}")
+
+    def warn_of_guess(self, message: str, topic: str) -> None:
+        """Also stores the warning on the job. No codec encodes it, so it may quote only names."""
+        message = f"{message}; a workflow (@app.workflow) rules this out"
+        if self._log_once(message, topic):
+            self._gate.attempt.report("warning", log_line(message))
+
+    def _log_once(self, message: str, topic: str | None) -> bool:
         if topic in self._warned:
-            return
+            return False
         if topic:
             self._warned.add(topic)
             self._unsaved_topics.append(topic)
         _logger.warning("job %s: %s", self._gate.attempt.id, message)
-        self._gate.attempt.log_notice(f"warning: {message}")
+        return True
 
     def _due(self, call: Call) -> list[Write]:
         unsaved = self._unsaved.copy().values()
@@ -122,6 +142,7 @@ class Writer:
             items = [self._item(write) for write in page]
             for write, item, reply in zip(page, items, (yield from self._store.write(items)), strict=True):
                 if write.call:
+                    self.workflow_field = {}
                     self.has_stored |= reply["outcome"] == "stored"
                     # The reply to a write leaves out what the worker has.
                     known = write.call.entry | item if "number" in item else item
@@ -131,7 +152,7 @@ class Writer:
         call = write.call
         if not call:
             return write.fields
-        item = call.key._asdict() | write.fields
+        item = call.key._asdict() | self.workflow_field | write.fields
         replay = call.replay | item.pop("replay", {})
         if self.is_older_server:
             return {name: value for name, value in item.items() if name != "order"}

@@ -12,6 +12,9 @@ _STORED_FIELDS = ("kind", "name", "occurrence", "order", "replay", "result", "er
 
 
 class MemoryJournal:
+    workflow: Wire | None = None
+    _refused: frozenset[int] = frozenset()
+
     def __init__(self, clock: Callable[[], datetime]) -> None:
         self.steps: dict[int, Wire] = {}
         """By number."""
@@ -24,22 +27,28 @@ class MemoryJournal:
 
     @property
     def pending_signals(self) -> list[Wire]:
-        return [signal for number, signal in self._signals.items() if number not in self._taken]
+        pending = (signal for number, signal in self._signals.items() if number not in self._taken)
+        return [signal | {"refused": True} if signal["number"] in self._refused else signal for signal in pending]
 
     def write(self, item: Wire) -> Wire:
         """Returns the `outcome`, with its `step` or `error`."""
         if item.get("kind") == "input":
             self.input = item["replay"]
             return {"outcome": "stored"}
+        if item.keys() & {"refuse_signal", "accept_signal"}:
+            return self._exchange_signal(self.steps[item["number"]], item)
         if "number" in item:
             return self._update(self.steps[item["number"]], item)
         key = item["kind"], item["name"], item["occurrence"]
         earlier = self.steps.get(self._numbers.get(key, -1))
         if earlier and (not earlier.get("superseded") or ("error" in item and item["tries"] <= earlier["tries"])):
             return {"outcome": "found", "step": earlier}
+        if not self.steps:
+            self.workflow = item.get("workflow")
         step = self._create(item)
         if earlier and item["kind"] == "run":
             step.setdefault("tries", earlier["tries"] + 1)
+            step |= {name: earlier[name] for name in earlier.keys() & {"tries_refunded"}}
         elif earlier and item["kind"] == "call":
             step["number"] = earlier["number"]
         elif earlier and earlier["state"] == "cancelled":
@@ -58,8 +67,7 @@ class MemoryJournal:
         """Takes the body of `:call`, and returns as `write` does."""
         counts = {"total": body["total"], "started": 0, "completed": 0, "failed": 0, "detached": body["detached"]}
         item = {"kind": "call", "name": body["name"], "occurrence": body["occurrence"], "order": 0, "call": counts}
-        if "replay" in body:
-            item["replay"] = body["replay"]
+        item |= {name: body[name] for name in body.keys() & {"replay", "workflow"}}
         reply = self.write(item | ({"duration": body["timeout"]} if "timeout" in body else {}))
         if (step := reply.get("step")) and (step["state"] == "pending" or reply["outcome"] == "stored"):
             self.calls.start(step, body["offset"], body["jobs"])
@@ -101,9 +109,25 @@ class MemoryJournal:
                 self.steps[number]["superseded"] = True
 
     def reopen_timeouts(self) -> None:
-        """Supersedes the timeouts and failed calls on which nothing depends, as a manual retry does."""
-        unreceived = (step for step in self.steps.values() if step.get("order") == 0)
-        self.supersede(step["number"] for step in unreceived if step["state"] in ("timed_out", "failed"))
+        """Supersedes the timeouts and failures on which nothing depends, as a manual retry does."""
+        for step in self.steps.values():
+            if step.get("order") == 0 and step["state"] in ("timed_out", "failed"):
+                _renew(step)
+
+    def failures_named(self, names: list[str]) -> list[Wire]:
+        return [
+            each for each in self.steps.values() if each["name"] in names and each["state"] in ("timed_out", "failed")
+        ]
+
+    def reopen_named(self, names: list[str]) -> None:
+        """Supersedes these failures even if they were received, as a retry with `steps` does."""
+        named = self.failures_named(names)
+        if self.workflow and (orders := [step["order"] for step in named if step.get("order")]):
+            for step in self.steps.values():
+                if not 0 < step.get("order", 0) <= min(orders):
+                    step["optional"] = True
+        for step in named:
+            _renew(step)
 
     def forget(self, numbers: Iterable[int]) -> None:
         for number in list(numbers):
@@ -114,6 +138,8 @@ class MemoryJournal:
     def discard(self) -> None:
         self.forget(self.steps)
         self.input = None
+        self.workflow = None
+        self._refused = frozenset()
 
     def _create(self, item: Wire) -> Wire:
         step = {name: item[name] for name in _STORED_FIELDS if name in item} | {"state": "pending"}
@@ -134,23 +160,45 @@ class MemoryJournal:
         if item.get("cancel"):
             self._end(step, "cancelled")
             step["superseded"] = True
-            step.pop("result", None)
-            self._taken.discard(step.pop("signal_number", -1))
+            self._return_signal(step)
             self.advance()
         else:
             step |= {name: item[name] for name in ("order", "replay") if name in item}
+            step.pop("optional", None)
         return {"outcome": "stored", "step": step}
+
+    def _exchange_signal(self, wait: Wire, item: Wire) -> Wire:
+        if "refuse_signal" in item and wait.get("signal_number") == item["refuse_signal"]:
+            self._refused |= {item["refuse_signal"]}
+            self._return_signal(wait)
+            wait["state"] = "pending"
+            self._advance(wait, is_reopened=True)
+        elif item.get("accept_signal") in self._refused and _is_in_time(self._signals[item["accept_signal"]], wait):
+            self._refused -= {item["accept_signal"]}
+            self._return_signal(wait)
+            self._take_signal(wait, self._signals[item["accept_signal"]])
+        else:
+            return {"outcome": "found", "step": wait}
+        return {"outcome": "stored", "step": wait}
+
+    def _take_signal(self, wait: Wire, signal: Wire) -> None:
+        self._taken.add(signal["number"])
+        wait.update(result=signal.get("result"), signal_time=signal["start_time"], signal_number=signal["number"])
+        self._end(wait, "completed")
+
+    def _return_signal(self, wait: Wire) -> None:
+        wait.pop("result", None)
+        wait.pop("signal_time", None)
+        self._taken.discard(wait.pop("signal_number", -1))
 
     def _advance(self, step: Wire, *, is_reopened: bool = False) -> None:
         if step["state"] != "pending":
             return
-        signal = next((each for each in self.pending_signals if each["name"] == step["name"]), None)
+        signals = (each for each in self.pending_signals if each["name"] == step["name"] and "refused" not in each)
+        signal = next(signals, None)
         is_due = "deadline" in step and step["deadline"] <= self._time()
-        cutoff = datetime.fromisoformat(step["deadline"]) if is_reopened and is_due else None
-        if signal and step["kind"] == "wait" and (not cutoff or datetime.fromisoformat(signal["start_time"]) < cutoff):
-            self._taken.add(signal["number"])
-            step.update(result=signal.get("result"), signal_time=signal["start_time"], signal_number=signal["number"])
-            self._end(step, "completed")
+        if signal and step["kind"] == "wait" and (not (is_reopened and is_due) or _is_in_time(signal, step)):
+            self._take_signal(step, signal)
         elif (counts := step.get("call")) and counts["completed"] + counts["failed"] == counts["total"]:
             self._end(step, "failed" if counts["failed"] else "completed")
             if counts["total"] == 1:
@@ -164,3 +212,15 @@ class MemoryJournal:
 
     def _time(self, offset: float = 0) -> str:
         return (self._clock() + timedelta(seconds=offset)).isoformat(timespec="microseconds")
+
+
+def _is_in_time(signal: Wire, wait: Wire) -> bool:
+    time = datetime.fromisoformat
+    return "deadline" not in wait or time(signal["start_time"]) < time(wait["deadline"])
+
+
+def _renew(step: Wire) -> None:
+    step["superseded"] = True
+    if step["kind"] == "run":
+        step.pop("final", None)
+        step["tries_refunded"] = step["tries"]

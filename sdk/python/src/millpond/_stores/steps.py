@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from .._clock import now
 from .._codec import PLAIN, Coder
-from .._errors import MillpondError, TerminalError
+from .._errors import MillpondError, TerminalError, invalid_field
 from .._http.attempt import AttemptRequests
 from .._http.connection import REQUEST_TIMEOUT, RETRY_INTERVAL, Connection
 from .._operation import Operation, Sleep
@@ -56,6 +56,7 @@ class ServerSteps:
         """The job's new limit, once a step has renewed it."""
         self._server = server
         self._coder = coder
+        self._job = job
         self._fence = {name: job.get(name) for name in ("id", "lease_generation")}
         self._queue_path = f"/jobQueues/{job['queue']}"
         self._path = f"{self._queue_path}/jobs/{job['id']}"
@@ -63,10 +64,16 @@ class ServerSteps:
         self._requests = AttemptRequests(server, job, is_cancelled)
 
     def load(self) -> Operation[Wire]:
-        """Returns the `steps` other than signals, with any `input`, `source_input` and `linger`."""
+        """Returns the `steps` without unrefused signals, and any `input`, `source_input`, `linger` and `workflow`."""
         pages = yield from self._persist(lambda: self._server.whole_pages(f"{self._path}/steps"))
-        steps = [self._coder.decode_step(step) for page in pages for step in page["steps"] if step["kind"] != "signal"]
-        return self._coder.decode_fields(pages[0], "input", "source_input") | {"steps": steps}
+        listed = (step for page in pages for step in page["steps"] if step["kind"] != "signal" or step.get("refused"))
+        steps = list(map(self._coder.decode_step, listed))
+        job = self._job
+        if steps and job.get("has_run_under_lease") and "workflow" not in job:
+            # The fetch can have preceded the first step.
+            job = yield from self._persist(lambda: self._server.request("GET", self._path, retry=False))
+        listing = self._coder.decode_fields(pages[0], "input", "source_input")
+        return listing | {"steps": steps, "workflow": job.get("workflow")}
 
     def write(self, items: list[Wire]) -> Operation[list[Wire]]:
         """Returns the `outcome` of each item, with its `step`. A refusal raises `TerminalError`."""
@@ -77,6 +84,8 @@ class ServerSteps:
         except MillpondError as error:
             if error.code in _GONE:
                 raise StaleLease from None
+            if error.code == "unknown_field" and any("workflow" in item for item in items):
+                raise MillpondError(error.code, "a workflow needs a newer Millpond server; upgrade it") from None
             if error.code == "unknown_field" and any(item.keys() & _NEWER_FIELDS for item in items):
                 raise OlderServer from None
             if error.status not in (400, 404, 405, 413):
@@ -213,7 +222,10 @@ class InlineSteps:
         self._new_results = []
 
     def load(self) -> Operation[Wire]:
-        return {"steps": (yield from self.listed()), "input": self._journal.input, "linger": duration(self._linger)}
+        yield from self._read_signals()
+        journal = self._journal
+        steps = deepcopy([*journal.steps.values(), *(each for each in journal.pending_signals if "refused" in each)])
+        return {"steps": steps, "input": journal.input, "linger": duration(self._linger), "workflow": journal.workflow}
 
     def listed(self) -> Operation[list[Wire]]:
         yield from self._read_signals()
@@ -249,7 +261,13 @@ class InlineSteps:
             self._journal.expire(min(steps, key=lambda step: self._lengths[step["number"]]))
         return any(step["state"] != "pending" for step in steps)
 
-    def retry(self, *, discard_steps: bool) -> None:
+    def check_retry(self, names: list[str]) -> None:
+        for name in names:
+            if not self._journal.failures_named([name]):
+                raise invalid_field("steps", name, "the name of a step, call or wait that has failed or timed out")
+
+    def retry(self, *, discard_steps: bool, names: list[str]) -> None:
+        self._journal.reopen_named(names)
         self._journal.reopen_timeouts()
         if discard_steps:
             self._journal.discard()
@@ -258,7 +276,11 @@ class InlineSteps:
 
     def roll_back(self) -> None:
         """Forgets the results of the current attempt, whose writes to the application's database were undone."""
-        self._journal.forget(self._new_results)
+        numbers = self._new_results
+        if self._journal.workflow and numbers:
+            # A workflow could not run them again before it has repeated the later steps.
+            numbers = [number for number in self._journal.steps if number >= min(numbers)]
+        self._journal.forget(numbers)
 
     def _write(self, item: Wire) -> Wire:
         item.pop("retry_delay", None)
@@ -269,6 +291,8 @@ class InlineSteps:
             if item["kind"] == "sleep" and not replay_of(item).get("race"):
                 item["duration"] = "0s"
         reply = _accepted(self._journal.write(item))
+        if self._journal.workflow and reply["outcome"] == "stored" and "number" not in item:
+            self.retry_limit = self._attempt + self._allowance
         if item["kind"] == "sleep" and length:
             self._lengths[reply["step"]["number"]] = length
         if item["kind"] == "run" and reply["step"]["state"] == "completed":

@@ -1,5 +1,6 @@
 """Runs one attempt of a job, and turns its end into a settlement."""
 
+import functools
 import inspect
 import logging
 import sys
@@ -40,9 +41,11 @@ from .._steps.task_run import TaskRun
 from .._warnings import warn_once
 from .._wire.error_attributes import public_attributes
 from .._wire.stored_error import stored_error
+from .._workflow import WorkflowContext
 from .batch_context import BatchHandlerContext
 from .completion import NotCommittedError
 from .registry import Registry, Runner
+from .step_retries import announce_retry
 
 _Outcome: TypeAlias = tuple[object, BaseException | None]
 """A result or an exception."""
@@ -51,7 +54,7 @@ _Outcome: TypeAlias = tuple[object, BaseException | None]
 class Settlement(NamedTuple):
     verb: Literal["complete", "fail", "terminal", "release"]
     fields: Wire
-    """The job's `output`, `delay`, `wait_for`, `failed_steps`, `outage` and `timed_out`."""
+    """The job's `output`, `delay`, `wait_for`, `failed_steps`, `departed`, `outage` and `timed_out`."""
     holds: dict[Hold, float] | None = None
     """The seconds for which the worker first holds each scope."""
 
@@ -65,6 +68,7 @@ class Settlement(NamedTuple):
 FETCH_FIELDS = {"include_metadata": True}
 """What a fetch must ask for, so that its jobs have all that an `Execution` reads."""
 RELEASE = Settlement("release", {})
+_UNTIL_UPGRADE = Settlement("release", {"delay": "30s"})
 
 
 def failure(name: str, message: str, *, terminal: bool = False) -> Settlement:
@@ -132,7 +136,8 @@ class Execution:
             # Fails again inside the attempt, where the error is traced, logged and stored like any other.
             runner = Runner(lambda job: registry.resolve(job).call(job))
         self._call, self.is_async, self.rules = runner
-        self._use(JobContext(registry.client, job, report, self.rules, registry.senders))
+        context_class = WorkflowContext if self.rules.is_workflow else JobContext
+        self._use(context_class(registry.client, job, report, self.rules, registry.senders))
         if self._codec_error:
             self.task_run.refuse_input(self._codec_error)
         self._blame = Blame({})
@@ -141,6 +146,13 @@ class Execution:
     def members(self) -> Sequence[Self]:
         """The attempts that a run of this one settles."""
         return self._members or (self,)
+
+    @property
+    def asks_for_replay(self) -> bool:
+        """Whether the run has ended only because a test helper replays the workflow."""
+        steps = self.task_run.steps
+        is_suspended = steps is not None and steps.gate.is_suspended
+        return self.state.replays_every_step and is_suspended and self.settlement == RELEASE
 
     @property
     def _decoded_members(self) -> list[Self]:
@@ -239,6 +251,10 @@ class Execution:
         attributes = public_attributes(error) if self.rules.is_bare else {}
         caught = {"caught_failures": self._blame.caught} if self._blame.caught else {}
         fields: Wire = {"output": self._client.coder.encode_error(stored, attributes) | caught} | self._blame.fields
+        if "departed" in fields:
+            self.settlement = Settlement("fail", fields)
+            task_logger().warning("%s waits up to 10 minutes for another release: %s", describe(self._job), error)
+            return
         is_retried = self._blame.is_refused_repeat or (self.rules.retries(error) and not self._blame.is_final)
         outcome = chosen_outcome(error) if is_retried else None
         if isinstance(outcome, RetryAfterError):
@@ -252,8 +268,17 @@ class Execution:
     def _work(self, loop: Loop) -> Operation[None]:
         if self.rules.is_batch:
             return self._work_batch(loop)
+        if self.rules.is_workflow:
+            if self._job.get("is_from_older_server"):
+                return self._await_upgrade()
+            self.task_run.announce_retries_with(functools.partial(announce_retry, loop))
         span = tracing.span(self._client, "process", self._job["queue"], [self._job])
         return self._conclude(self._run_with_middleware(loop), span, now())
+
+    def _await_upgrade(self) -> Operation[None]:
+        """An older server would store the steps as a task's, and give the job to any worker."""
+        self.settlement = _UNTIL_UPGRADE
+        yield from ()
 
     def _work_batch(self, loop: Loop) -> Operation[None]:
         members = self.members

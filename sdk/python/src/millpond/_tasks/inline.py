@@ -11,6 +11,7 @@ from copy import deepcopy
 from dataclasses import dataclass
 
 from .._batch import JobBatch
+from .._clock import now
 from .._context import describe, task_logger
 from .._events import Announcement
 from .._operation import Operation, Sleep
@@ -32,9 +33,17 @@ def thread_runner() -> asyncio.Runner:
     pid = os.getpid()
     runners: dict[int, asyncio.Runner] = vars(_local).setdefault("runners", {})
     if pid not in runners:
-        runners[pid] = asyncio.Runner(loop_factory=asyncio.new_event_loop)
+        runners[pid] = asyncio.Runner(loop_factory=_new_loop)
         weakref.finalize(runners[pid], _close, runners[pid].get_loop(), pid)
     return runners[pid]
+
+
+def _new_loop() -> asyncio.AbstractEventLoop:
+    """Returns a loop whose timers also expire under freezegun."""
+    loop = asyncio.new_event_loop()
+    if isinstance(loop, asyncio.BaseEventLoop):
+        vars(loop)["time"] = now
+    return loop
 
 
 def _close(loop: asyncio.AbstractEventLoop, pid: int) -> None:

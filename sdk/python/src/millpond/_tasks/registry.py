@@ -4,7 +4,7 @@ import functools
 import inspect
 import itertools
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -43,6 +43,11 @@ def read_payload(data: object) -> tuple[str, list[Any], dict[str, Any]]:
     )
 
 
+def workflows_field(versions: Mapping[str, int]) -> Wire:
+    """Returns the part of a fetch or watch without which the server keeps the started jobs of workflows back."""
+    return {"workflows": [{"name": name, "version": each} for name, each in versions.items()]} if versions else {}
+
+
 class Runner(NamedTuple):
     call: Callable[[Wire], object]
     is_async: bool = False
@@ -72,6 +77,8 @@ class Registry:
     """Every task and stub, under the name with which a step stores its handles."""
     shared_settings: dict[str, Wire] = field(default_factory=dict)
     """By queue, the `ServiceSettings` that its tasks have set, and that each must therefore state."""
+    workflow_finder: Callable[[], dict[str, int]] = dict
+    """Returns the versions of the workflows that a handler runs, such as Django's, by name."""
 
     def __post_init__(self) -> None:
         registries[next(_numbers)] = self
@@ -81,6 +88,12 @@ class Registry:
         """The queues that a worker takes jobs from by default."""
         scheduled = (queue for queue, _ in self.schedules)
         return sorted({*self.handlers, *self.queue_tasks, *(task.queue for task in self.tasks.values()), *scheduled})
+
+    @property
+    def workflows(self) -> dict[str, int]:
+        """The version of each, by name."""
+        own = (task._rules.workflow for task in self.tasks.values())
+        return {each["name"]: each["version"] for each in own if each} | self.workflow_finder()
 
     def failure_fields(self, queue: str, task: object) -> Wire:
         """Returns the settings for a task's `on_failure`. A name that is not registered yet is in the same queue."""
@@ -93,6 +106,9 @@ class Registry:
         return {"on_failure": self.tasks[task].queue if task in self.tasks else queue, "on_failure_task": task}
 
     def declare_queue(self, queue: str, options: Wire) -> None:
+        for task in self.tasks.values():
+            if task.queue == queue:
+                task._rules.require_policy(options)
         shared = self.shared_settings.get(queue, {})
         for option in shared.keys() & options.keys():
             if options[option] != shared[option]:
@@ -108,6 +124,7 @@ class Registry:
         # A module registers its tasks twice if it is reloaded, or is both run as a script and imported.
         if (other := self.tasks.get(task.name)) and not _is_same_definition(other.function, task.function):
             raise invalid_field("name", task.name, "a name that no other task has")
+        task._rules.require_policy(self.client.queue_options.get(task.queue, {}))
         self._share_settings(task)
         self.tasks[task.name] = task
         self.senders[task.name] = task
@@ -202,7 +219,10 @@ class Registry:
     def fetch_fields(self, queue: str) -> Wire:
         """Returns the filters with which a worker takes the queue's jobs."""
         task = self.queue_tasks.get(queue)
-        return self.fetch_options.get(queue, {}) | (task._filters if task else {})
+        # `using(queue=...)` can put a workflow in any queue of tasks.
+        has_tasks = not task and (queue not in self.handlers or queue in self.rule_finders)
+        workflows = workflows_field(self.workflows) if has_tasks else {}
+        return self.fetch_options.get(queue, {}) | (task._filters if task else {}) | workflows
 
     def declared(self, worked: Sequence[str], also: Sequence[str] = ()) -> Declared:
         """Returns what a worker of these queues declares. It applies the queues in `also` without working them."""
@@ -233,7 +253,10 @@ class Registry:
         # A queue that only `using` names can hold any task.
         named = tasks.get(queue) or {name: options for each in tasks.values() for name, options in each.items()}
         with_options_first = sorted(named.items(), key=lambda item: not item[1])
-        return declaration | {"tasks": dict(with_options_first[:TASKS_PER_QUEUE])}
+        declaration["tasks"] = dict(with_options_first[:TASKS_PER_QUEUE])
+        if workflows := sorted(declaration["tasks"].keys() & self.workflows.keys()):
+            declaration["workflows"] = workflows
+        return declaration
 
     def task_of(self, job: Wire) -> str | None:
         return job["queue"] if job["queue"] in self.queue_tasks else task_name(job)
@@ -294,6 +317,7 @@ def _start(task: Task[..., Any, Any], args: list[Any], kwargs: dict[str, Any]) -
     if task._is_async and task_run.saves_input_first:
         return after_saving()
     run(task_run.save_input())
+    task_run.note_begin()
     return task.function(*args, **kwargs)
 
 

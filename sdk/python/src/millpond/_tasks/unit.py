@@ -44,6 +44,8 @@ class TestJob:
     A call's entry is a result (a list for `call_all`), an exception, or a function of each job's arguments. An
     exception becomes a `CallError`, except that a `CallTimeoutError` times the call out. The caller then runs again
     from the top.
+
+    A workflow runs again from the top after every step, and its steps are retried without a delay.
     """
 
     __test__ = False
@@ -110,6 +112,7 @@ class TestJob:
             stream.begin_run(steps.entries)
             execution = Execution(self._registry, deepcopy(job), stream.report, stub)
             execution.task_run.isolate(steps, {name: _as_function(each) for name, each in self._stubs.items()})
+            execution.state.replay_every_step()
             yield RunHere(execution)
             stream.end_run(steps.entries)
             verb, fields, holds = execution.settlement

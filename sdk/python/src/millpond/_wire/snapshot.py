@@ -63,14 +63,20 @@ def class_name(kind: type) -> str:
     return f"{kind.__module__}:{kind.__qualname__}"
 
 
-def find_classes(name: str, base: type) -> list[Any]:
-    """Returns the loaded subclasses with this name. A function or a factory can have created several."""
+def class_at(name: str) -> type | None:
+    """Returns the class to which a loaded module and a qualified name lead."""
     module, _, path = name.partition(":")
     found = functools.reduce(
         lambda it, part: getattr(it, "__dict__", {}).get(part), path.split("."), sys.modules.get(module)
     )
-    if isinstance(found, type):
+    return found if isinstance(found, type) else None
+
+
+def find_classes(name: str, base: type) -> list[Any]:
+    """Returns the loaded subclasses with this name. A function or a factory can have created several."""
+    if found := class_at(name):
         return [found] if issubclass(found, base) else []
+    module, _, path = name.partition(":")
     classes = {id(base): base}
     pending = [base]
     while pending:

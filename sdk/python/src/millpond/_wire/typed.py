@@ -250,7 +250,7 @@ _UNTYPED = Types(lambda: None, False, 0, lambda value: value)
 
 
 def result_types(function: Callable[..., object], typed: bool, stated: object = None) -> Types:
-    """Returns the conversions of a step's result. A bad annotation fails here, before the function has run."""
+    """Returns the conversions of a step's result. A bad `stated` type fails here, before the function has run."""
     if not callable(function):
         raise invalid_field("function", function, "a function, followed by its arguments")
     if stated is not None:
@@ -262,7 +262,11 @@ def result_types(function: Callable[..., object], typed: bool, stated: object = 
     with suppress(NameError):
         if not typed or _RESULT not in getattr(inspect.unwrap(function), "__annotations__", ()):
             return _UNTYPED
-    return _annotated_result(function, False)
+    # The task may ignore a result whose annotation Pydantic cannot use, such as an HTTP response.
+    with suppress(MillpondError):
+        if (types := _annotated_result(function, False))._adapter(_RESULT):
+            return types
+    return _UNTYPED
 
 
 def _annotated_result(function: Callable[..., object], is_portable: bool) -> Types:

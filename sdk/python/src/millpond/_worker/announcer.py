@@ -70,6 +70,8 @@ class Announcer:
     async def _event_name(self, lease: Lease, was_stored: bool) -> EventName | None:
         if lease.verb == "release" or not (was_stored or lease.is_uncertain):
             return None
+        if lease.has_departed and lease.is_refunded:
+            return None
         if was_stored and (lease.verb != "fail" or lease.is_refunded):
             return EVENTS_OF[lease.verb][0]
         try:

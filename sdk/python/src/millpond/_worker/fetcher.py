@@ -119,6 +119,8 @@ class Fetcher:
             await self._on_failure(source, error, body.get("fetch_number"), bool(completed))
         else:
             jobs = response["jobs"]
+            if self._link.lacks_workflows:
+                jobs = [job | {"is_from_older_server": True} for job in jobs]
             source.failed_fetches.clear()
             self.has_fetched = True
             self.fetched_count += len(jobs)

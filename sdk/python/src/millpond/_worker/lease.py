@@ -59,13 +59,17 @@ class Lease:
         """The completion in the task's own transaction. It outlasts COMMITTING, to explain a refused settlement."""
         self.is_committed = False
         self.is_refunded = False
-        """Whether its failure has used no retry, because of a circuit breaker."""
+        """Whether its failure has used no retry, because of a circuit breaker or a departure."""
         self.locked_count = 0
         """How often the lock of the task's transaction has kept the settlement from being stored."""
 
     @property
     def is_open(self) -> bool:
         return self.state in _OPEN
+
+    @property
+    def has_departed(self) -> bool:
+        return "departed" in self.entry
 
     @property
     def can_run_again(self) -> bool:

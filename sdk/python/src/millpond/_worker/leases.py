@@ -150,7 +150,8 @@ class Leases:
             was_stored = lease.job["id"] in stored
             if lease.job["id"] in refunded_ids:
                 lease.note_refund()
-                logger.info("%s runs again without using a retry, because of an outage", describe(lease.job))
+                if not lease.has_departed:
+                    logger.info("%s runs again without using a retry, because of an outage", describe(lease.job))
             if was_stored and lease.completion is not None:
                 logger.warning(
                     "%s did not commit the transaction of its complete(), so those writes are not stored",

@@ -46,6 +46,10 @@ class Link:
         """Whether the server is assumed to have watches and numbered fetches."""
         return now() >= self._polls_until
 
+    @property
+    def lacks_workflows(self) -> bool:
+        return self._server.newer_fields.lacks("workflows")
+
     def fall_back_to_polling(self) -> None:
         self._polls_until = now() + PROBE_INTERVAL
 

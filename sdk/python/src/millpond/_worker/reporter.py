@@ -6,6 +6,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Any
 
+from .._attempt.state import add_warning
 from .._clock import now
 from .._errors import MillpondError
 from .._http.connection import is_transient, is_worker_outage
@@ -71,8 +72,9 @@ class Reporter:
         elif kind == "progress":
             self._fields["progress"] = value
         else:
-            self._lines.append(value)
-            self._characters += len(value)
+            line = add_warning(self._fields, value) if kind == "warning" else value
+            self._lines.append(line)
+            self._characters += len(line)
             while len(self._lines) > _LINES_MAX or self._characters > _CHARACTERS_MAX:
                 self._characters -= len(self._lines.popleft())
                 self._fields["dropped_count"] = self._fields.get("dropped_count", 0) + 1

@@ -1,6 +1,6 @@
 """A backend for `django.tasks`. Adding `millpond.django` to INSTALLED_APPS provides `manage.py millpond_worker`."""
 
 from ._backend import MillpondBackend, get_backend
-from ._task import task_options
+from ._task import task_options, workflow
 
-__all__ = ["MillpondBackend", "get_backend", "task_options"]
+__all__ = ["MillpondBackend", "get_backend", "task_options", "workflow"]

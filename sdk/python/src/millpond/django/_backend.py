@@ -50,7 +50,7 @@ from ._api import (
 )
 from ._results import find_task, task_error, task_result, update
 from ._signals import announce_end, announce_failure
-from ._task import MillpondTask, defined_tasks, options_of, rules_of
+from ._task import MillpondTask, defined_tasks, options_of, rules_of, workflow_of
 from ._transaction import AtomicBlock
 
 P = ParamSpec("P")
@@ -257,6 +257,7 @@ class MillpondBackend(BaseTaskBackend):
             app.handler(queue)(self._run)
             app._registry.rule_finders[queue] = lambda path: rules_of(find_task(path), self.options)
         app._client.task_finder = self._declared_tasks
+        app._registry.workflow_finder = self._workflows
         app._client.on_immediate_send = self._warn_inside_atomic
         app._client.find_transaction = self._open_transaction
         app._client.hooks = _hooks.setdefault(self.alias, app._client.hooks)
@@ -302,7 +303,7 @@ class MillpondBackend(BaseTaskBackend):
     def _job_options(self, task: Task[..., Any]) -> Wire:
         fields, rule_options = options_of(task)
         # Each would have no effect without retries.
-        needs_retries = rule_options.keys() & {"retry_on", "no_retry_on", "outage_on"}
+        needs_retries = rule_options.keys() & {"retry_on", "no_retry_on", "outage_on"} or workflow_of(task)
         if needs_retries and "retry_limit" not in self.app._client.queue_options.get(task.queue_name, {}):
             return {"retry_limit": QUEUE_DEFAULTS["retry_limit"]} | fields
         return fields
@@ -314,6 +315,10 @@ class MillpondBackend(BaseTaskBackend):
                 options = declarable(self._job_options(task)) | given(priority=int(task.priority) or None)
                 queues.setdefault(task.queue_name, {})[name] = options | rules_of(task, self.options).cost.declared
         return queues
+
+    def _workflows(self) -> dict[str, int]:
+        own = (workflow_of(task) for task in defined_tasks.copy().values() if task.backend == self.alias)
+        return {each["name"]: each["version"] for each in own if each}
 
     def _run(self, job: Job) -> object:
         if job.retry_count:
@@ -329,6 +334,7 @@ class MillpondBackend(BaseTaskBackend):
             args, kwargs = current_run().arguments(task.module_path, result.args, result.kwargs)
             run(current_run().save_input())
             with _Savepoints() if self.options.get("inline") else nullcontext():
+                current_run().note_begin()
                 try:
                     value = task.func(*context, *args, **kwargs)
                     value = _wait_for(value) if inspect.isawaitable(value) else value

@@ -23,7 +23,7 @@ def announce_end(backend: type, result: TaskResult[..., Any]) -> None:
 
 
 def announce_failure(backend: type, result: TaskResult[..., Any], error: BaseException) -> None:
-    """Waits for the settlement of a last attempt that a circuit breaker may refund."""
+    """Waits for the settlement of a last attempt that a circuit breaker may refund, and for that of a departure."""
     job = current_job()
     task_run = current_run()
 
@@ -44,7 +44,8 @@ def announce_failure(backend: type, result: TaskResult[..., Any], error: BaseExc
 
     may_retry = task_run.may_retry_after(error)
     has_retries_left = job.retry_count < task_run.retry_limit
-    if may_retry and not has_retries_left and not job.cancelled and _has_breaker(task_run.attempt):
+    has_departed = task_run.steps and task_run.steps.waits_for_release
+    if has_departed or (may_retry and not has_retries_left and not job.cancelled and _has_breaker(task_run.attempt)):
         task_run.listen(on_stored)
     else:
         announce(is_retried=may_retry and has_retries_left)

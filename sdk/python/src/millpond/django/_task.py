@@ -6,8 +6,9 @@ import dataclasses
 import inspect
 import sys
 from collections.abc import Callable
-from typing import Any, TypeVar, Unpack, cast
+from typing import Any, TypeVar, Unpack, cast, overload
 
+from .._declarations import declared_workflow
 from .._errors import invalid_field
 from .._options import ServiceSettings, given, given_names, overridden, to_wire
 from .._task_rules import TaskOptions, TaskRules, take_rule_options
@@ -16,6 +17,7 @@ from ._api import Task, normalize_json, require_backport
 Function = TypeVar("Function", bound=Callable[..., object])
 
 _ATTRIBUTE = "millpond_options"
+_WORKFLOW_ATTRIBUTE = "millpond_workflow"
 _rules: dict[tuple[object, ...], TaskRules] = {}
 defined_tasks: dict[str, MillpondTask] = {}
 """By name, as their decorators have created them."""
@@ -35,6 +37,27 @@ def task_options(
         return function
 
     return attach
+
+
+@overload
+def workflow(function: Function, /) -> Function: ...
+@overload
+def workflow(*, version: int = 1) -> Callable[[Function], Function]: ...
+def workflow(function: Any = None, /, *, version: int = 1) -> Any:
+    """Makes a task a workflow, as `@app.workflow` does. Put it below `@task`."""
+
+    def attach(function: Function) -> Function:
+        if not inspect.isfunction(cast(object, function)):
+            raise invalid_field("the workflow", function, "a function: put @workflow below @task")
+        name = f"{function.__module__}.{function.__qualname__}"
+        setattr(function, _WORKFLOW_ATTRIBUTE, declared_workflow(name, version))
+        return function
+
+    return attach if function is None else attach(function)
+
+
+def workflow_of(task: Task[..., Any]) -> dict[str, Any] | None:
+    return getattr(task.func, _WORKFLOW_ATTRIBUTE, None)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True, init=False)
@@ -65,6 +88,7 @@ class MillpondTask(Task):  # type: ignore[type-arg]
             rules = rules_of(self, backend_options)
             rules.cost.require_limit(queue_options, _remedy("limit", self.queue_name))
             rules.require_breaker(queue_options, _remedy("circuit_breaker", self.queue_name))
+            rules.require_policy(queue_options)
             defined_tasks[self.module_path] = self
 
     def using(self, **options: Any) -> MillpondTask:
@@ -103,7 +127,7 @@ def _job_options(options: dict[str, Any], queue: str) -> dict[str, Any]:
 
 
 def rules_of(task: Task[..., Any], backend_options: dict[str, Any]) -> TaskRules:
-    options = {"typed": backend_options.get("typed", False)} | options_of(task)[1]
+    options = {"typed": backend_options.get("typed", False), "workflow": workflow_of(task)} | options_of(task)[1]
     if (key := (task.func, task.takes_context, repr(options))) not in _rules:
         _rules[key] = TaskRules(task.func, skipped=int(task.takes_context), normalize=_normalize, **options)
     return _rules[key]

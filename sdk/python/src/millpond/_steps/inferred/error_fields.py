@@ -2,33 +2,24 @@
 
 import itertools
 import json
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Iterable, Mapping
 from enum import Enum
-from pathlib import PurePath
-from types import ModuleType
-from typing import Any
+from typing import Any, NamedTuple
 
 from ..._wire.error_attributes import attributes_of
 from ..._wire.snapshot import Codec
-from ..._wire.stored_error import Redactor
+from ..error_data import REDACTOR, StoredHeaders, data_of, is_address, is_headers, is_secret
 
 _REDACTED = "[redacted]"
-# A task continues from such a token. Any other can be a credential with the name of its service.
-_CURSORS = ("page", "paging", "pagination", "next", "continuation", "resume", "cursor", "sync", "idempotency")
-_REDACTOR = Redactor(kept_tokens=_CURSORS)
 _DEPTH_MAX = 7
-_ITEMS_MAX = 100
 _TEXT_LENGTH_MAX = 16_000
-# In characters, of which each value uses a few.
-_BUDGET = 64_000
 _VALUE_COST = 20
-# Other properties are not read, because they can do I/O.
-_RESPONSE_FIELDS = (
-    *("status_code", "status", "reason", "reason_phrase", "url", "headers", "ok", "is_success", "is_error"),
-    *("is_client_error", "is_server_error", "is_redirect", "request"),
-)
-_REQUEST_FIELDS = ("method", "url", "real_url")
+
+
+class Bounds(NamedTuple):
+    items_max: int
+    budget: int
+    """In characters, of which each value uses a few."""
 
 
 class StoredObject:
@@ -51,25 +42,14 @@ class StoredObject:
         return json.loads(self.text)
 
 
-class StoredHeaders(Mapping[str, Any]):
-    def __init__(self, items: dict[str, Any]) -> None:
-        self._items = {name.lower(): value for name, value in items.items()}
-
-    def __getitem__(self, name: str) -> Any:
-        return self._items[name.lower()]
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._items)
-
-    def __len__(self) -> int:
-        return len(self._items)
-
-
 class FieldCodec(Codec):
     """A value that cannot be kept becomes None."""
 
-    def __init__(self) -> None:
-        self._budget = _BUDGET
+    def __init__(self, bounds: Bounds) -> None:
+        self.has_cut = False
+        """Whether a collection has lost items."""
+        self._items_max = bounds.items_max
+        self._budget = bounds.budget
         self._path: list[int] = []
 
     def dump(self, value: Any) -> object:
@@ -80,6 +60,7 @@ class FieldCodec(Codec):
             return value if not value or abs(value) < 1 << 128 else None
         # The outermost values are kept after a large one has used the budget.
         if id(value) in self._path or len(self._path) > (_DEPTH_MAX if self._budget > 0 else 1):
+            self.has_cut |= self._budget <= 0
             return None
         self._path.append(id(value))
         try:
@@ -91,15 +72,14 @@ class FieldCodec(Codec):
 
     def dump_object(self, value: Any) -> object:
         name = type(value).__name__
-        if isinstance(value, PurePath) or name.upper().endswith("URL"):
-            return self.dump(str(value).partition("?")[0])
+        if is_address(value):
+            return self.dump(_without_query(value))
         if isinstance(value, Mapping) or name == "HTTPMessage":
-            is_headers = any(word in name for word in ("Header", "CaseInsensitive", "CIMultiDict", "HTTPMessage"))
-            items = self._dump_container(dict(itertools.islice(value.items(), _ITEMS_MAX)))
-            return ["headers", name, items] if is_headers else items
+            items = self._dump_container(dict(self.first_of(value.items())))
+            return ["headers", name, items] if is_headers(value) else items
         if isinstance(value, list | tuple) and not hasattr(value, "_fields"):
             return self._dump_container(list(value))
-        return ["object", name, self._dump_container(_data_of(value))]
+        return ["object", name, self._dump_container(data_of(value, _without_query))]
 
     def load(self, dumped: Any) -> Any:
         try:
@@ -110,24 +90,31 @@ class FieldCodec(Codec):
     def load_object(self, tag: str, name: str, state: list[Any]) -> Any:
         return StoredHeaders(*state) if tag == "headers" else StoredObject(name, *state)
 
+    def first_of(self, items: Iterable[Any]) -> list[Any]:
+        first = list(itertools.islice(items, self._items_max + 1))
+        self.has_cut |= len(first) > self._items_max
+        return first[: self._items_max]
+
     def _dump_container(self, value: Any) -> object:
         kind = type(value)
         if kind is dict:
-            items = itertools.islice(value.items(), _ITEMS_MAX)
+            items = self.first_of(value.items())
             return super().dump({name: _REDACTED if is_secret(name, item) else item for name, item in items})
         if kind in (list, tuple) and len(value) == 2 and is_secret(*value):
             return super().dump(kind([value[0], _REDACTED]))
-        return super().dump(
-            kind(itertools.islice(value, _ITEMS_MAX)) if kind in (list, tuple, set, frozenset) else value
-        )
+        return super().dump(kind(self.first_of(value)) if kind in (list, tuple, set, frozenset) else value)
 
     def _text(self, value: str | bytes) -> str | bytes:
         if isinstance(value, bytes):
             return str(self._text(value[: 2 * _TEXT_LENGTH_MAX].decode("latin-1"))).encode("latin-1")
         length = min(max(self._budget, 100), _TEXT_LENGTH_MAX)
-        text = _REDACTOR.redact(value[: 2 * length])[:length]
+        text = REDACTOR.redact(value[: 2 * length])[:length]
         self._budget -= len(text)
         return text
+
+
+def _without_query(url: object) -> str:
+    return str(url).partition("?")[0]
 
 
 def redacted_tokens(error: BaseException) -> list[str]:
@@ -135,33 +122,3 @@ def redacted_tokens(error: BaseException) -> list[str]:
     return [
         name for name, value in attributes_of(error).items() if name.lower().endswith("token") and value == _REDACTED
     ]
-
-
-def is_secret(name: object, value: object) -> bool:
-    text = name.decode("latin-1") if isinstance(name, bytes) else name
-    return isinstance(text, str) and value is not None and not isinstance(value, bool) and _REDACTOR.is_secret(text)
-
-
-def has_credential(text: str) -> bool:
-    return _REDACTOR.redact(text) != text
-
-
-def _data_of(value: Any) -> dict[str, Any]:
-    """Leaves out the headers and body of a request, and the settings of a client, where credentials have any name."""
-    kind = type(value)
-    found = value._asdict() if isinstance(value, tuple) and hasattr(value, "_asdict") else attributes_of(value)
-    names: tuple[str, ...]
-    if kind.__name__.endswith("Response") and found.keys() & {"headers", "_headers"}:
-        names = (*_RESPONSE_FIELDS, "text", "content") if isinstance(found.get("_content"), bytes) else _RESPONSE_FIELDS
-    elif "Request" in kind.__name__ and "method" in found:
-        names = _REQUEST_FIELDS
-    elif callable(value) or isinstance(value, ModuleType) or hasattr(kind, "close") or hasattr(kind, "aclose"):
-        names = ()
-    else:
-        return {name: item for name, item in found.items() if not name.startswith("_")}
-    data = {}
-    for name in names:
-        with suppress(Exception):
-            item = getattr(value, name)
-            data[name] = str(item).partition("?")[0] if name.endswith("url") else item
-    return data

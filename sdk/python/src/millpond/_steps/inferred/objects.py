@@ -14,8 +14,9 @@ from ..._records import Wire
 from ..._warnings import warn_once
 from ..._wire.json import encode
 from ..._wire.snapshot import Codec, Unsupported, class_name, find_classes, restore, snapshot
+from ..error_data import has_credential, is_secret
 from ..gate import Gate
-from .error_fields import has_credential, is_secret
+from ..placeholder import Placeholder
 
 # A job's 1,000 steps then fit its journal, even if the task ignores them all.
 _SNAPSHOT_BYTES_MAX = 15_000
@@ -119,7 +120,7 @@ def _shows_credential(value: Any) -> bool:
     return kind is dict and any(is_secret(*item) for item in value.items())
 
 
-class LostResult:
+class LostResult(Placeholder):
     """Stands in for a result that cannot be restored. A task may ignore it, and any use fails the job."""
 
     def __init__(self, gate: Gate, name: str, reason: str, classes: list[str]) -> None:
@@ -148,7 +149,7 @@ class LostResult:
             raise AttributeError(name)
         self._use()
 
-    def _use(self, *_: object, **__: object) -> NoReturn:
+    def _use(self) -> NoReturn:
         self._gate.fail(f"{self._reason}; {_REMEDY}")
 
 
@@ -158,11 +159,3 @@ class _ResultWithoutClass(LostResult):
     @property  # type: ignore[misc]
     def __class__(self) -> type:
         self._use()
-
-
-for _method in (
-    *("bool", "str", "bytes", "format", "int", "float", "index", "hash", "fspath", "call", "enter", "exit", "neg"),
-    *("len", "iter", "contains", "getitem", "setitem", "eq", "ne", "lt", "le", "gt", "ge"),
-    *(side + name for side in ("", "r") for name in ("add", "sub", "mul", "truediv", "or", "and")),
-):
-    setattr(LostResult, f"__{_method}__", LostResult._use)

@@ -15,7 +15,7 @@ from uuid import UUID
 
 from ..._errors import TerminalError
 from ..._records import replay_of
-from ..._step_call import StepContext
+from ..._step_call import StepContext, idempotency_key
 from ..call import Call, StepKey
 from ..gate import Gate
 from ..journal import Journal
@@ -75,7 +75,7 @@ class Repeats:
             if call.state != "absent" and replay_of(call.entry).get("arguments", digest) != digest:
                 self._changed.add(name)
         if name in self._changed and self._journal.is_repeated(call.key):
-            self._writer.warn(
+            self._writer.warn_of_guess(
                 f"step {name!r} is repeated with other arguments than in an earlier run, so an item may get the result "
                 "of another; give each item its own name, or read the list in a step",
                 f"arguments {name}",
@@ -123,8 +123,7 @@ class Repeats:
 
     def step_context(self, key: "_Key") -> StepContext:
         _, name, occurrence = key.call.key
-        digest = hashlib.sha256(f"{self._scope}/{key.identity}".encode()).hexdigest()[:32]
-        step = _WatchedStep(self._gate.attempt.id, name, occurrence, digest)
+        step = _WatchedStep(self._gate.attempt.id, name, occurrence, idempotency_key(self._scope, key.identity))
         vars(step)["on_read"] = functools.partial(self._note_read, key.call)
         return step
 
@@ -149,7 +148,7 @@ class Repeats:
         self._read.add(call.key)
         if call in self._doubtful:
             name = call.key.name
-            self._writer.warn(
+            self._writer.warn_of_guess(
                 f"step {name!r} is repeated after it failed, with {'the same' if call in self._kept else 'a new'} "
                 "idempotency key; use job.using(retries=…) for a retry, or give each item its own name",
                 f"key {name}",

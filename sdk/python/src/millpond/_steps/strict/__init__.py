@@ -1,0 +1,1 @@
+"""The rules of a workflow. They refuse what a task's rules guess."""

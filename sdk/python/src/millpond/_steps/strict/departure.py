@@ -1,0 +1,25 @@
+"""Ends a run that does not match the job's journal, which the code of another release may."""
+
+from typing import NoReturn
+
+from ..._errors import DepartureError
+from ..call import StepKey
+from ..gate import Gate
+
+
+def depart(gate: Gate, message: str, cause: BaseException | None = None) -> NoReturn:
+    error = DepartureError(message)
+    error.__cause__ = cause
+    gate.halt(error)
+
+
+def depart_without_class(gate: Gate, subject: str, name: object) -> NoReturn:
+    depart(
+        gate,
+        f"{subject} needs the class {name}, which this worker has not loaded; import it in the workflow's module, and "
+        "keep its old name if it has moved",
+    )
+
+
+def label(key: StepKey) -> str:
+    return f"{'step' if key.kind == 'run' else key.kind} {key.name!r}"
