@@ -88,7 +88,7 @@ fn instructions(url: &str, editor: &Editor) -> String {
     let jobs = format!("{url}/ui/queues/{ROOT}/jobs");
     format!(
         "
-The task {ROOT} calls other tasks, waits for an approval, and publishes a product.
+The workflow {ROOT} calls other workflows, waits for an approval, and publishes a product.
 
   See a whole run:      {jobs}/{published}
   Approve one:          {jobs}/{unapproved}

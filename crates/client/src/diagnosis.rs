@@ -155,6 +155,8 @@ words! {
         Settled "settled",
         /// The server has no record of it.
         Gone "gone",
+        /// It is a job whose run did not repeat its stored steps, and that waits for a release which does.
+        Departed "departed",
     }
 }
 

@@ -80,7 +80,7 @@ pub use self::search::{
     JobOrder, JobPage, JobQuery, JobRedrive, JobsRedriven, PurgeReport, RedriveDestination, RedriveReport,
 };
 pub use self::send::{Refusal, RefusalReason, SentJob};
-pub use self::steps::{JobStep, JobWait, NewSignal, SentSignal, StepKind, StepState};
+pub use self::steps::{JobStep, JobWait, JobWorkflow, NewSignal, SentSignal, StepKind, StepState};
 pub use self::update::{JobChanges, JobUpdate, JobsUpdated, Matching};
 pub use self::work::{FetchOptions, GroupLimit, JobFilters, JobTarget};
 pub use self::worker::{ActiveJob, Cancellation, JobFailure, JobTally, JobWorker, JobWorkerEvent};

@@ -28,6 +28,14 @@ export const STEPS = {
     assert.equal((await steps(c, id))[0].state, 'timed_out')
     assert.deepEqual([await c.state(`q/${other}`), await c.state(`q/${id}`)], ['deferred', 'ready'])
   },
+  async 'retry-step'(c) {
+    await c.jobQueue('q')
+    const id = await jobWithSteps(c, 'q', [{ name: 'a "b"', error: 'declined', final: true, order: 1 }, WRITE])
+    await c.press(`queues/q/jobs/${id}`, 'Retry step…')
+    await c.submit()
+    const superseded = (await steps(c, id)).map(step => step.superseded)
+    assert.deepEqual([await c.state(`q/${id}`), superseded], ['ready', [true, undefined]])
+  },
   async 'restart-job'(c) {
     await c.jobQueue('q')
     const id = await jobWithSteps(c, 'q', [WRITE])

@@ -47,6 +47,21 @@ test('a tree of calls is on one timeline, with links down and up', async t => {
   }
 })
 
+test("a workflow's job shows its version, warnings, refused signals and departure", async t => {
+  const env = await withQueues('workflow')
+  await sendJobs(env, 'book', [{}])
+  const { id, lease_generation } = await lease(env, 'book')
+  const workflow = { name: 'book', version: 2 }
+  const write = step => env.api('jobQueues/book:step', { steps: [{ id, lease_generation, workflow, name: 'approval', ...step }] })
+  await write({ kind: 'wait', order: 0 })
+  await env.api(`jobQueues/book/jobs/${id}:signal`, { name: 'approval', data: 'maybe' })
+  await write({ number: 0, refuse_signal: 1 })
+  await env.api('jobQueues/book:fail', { jobs: [{ id, lease_generation, departed: true, report: { warnings: ['Take <b>care</b>'] } }] })
+  const page = await open(t, server, env.at(`/ui/queues/book/jobs/${id}`))
+  for (const text of ['book, version 2', 'Take <b>care</b>', 'has refused a signal: approval', 'have not repeated its stored steps']) await shows(page, text)
+  assert.ok((await outline(page)).some(row => row.endsWith('approval Not received Refused')))
+})
+
 test('a large call shows its failed and unfinished children, and pages through the rest', async t => {
   const env = await withQueues('large')
   const page = await open(t, server)

@@ -8,13 +8,14 @@ use crate::json_schema::{
 };
 
 const COUNTS: [&str; 4] = ["ready_count", "delayed_count", "leased_count", "dead_letter_count"];
-const MESSAGE_REASONS: [&str; 17] = [
+const MESSAGE_REASONS: [&str; 18] = [
     "blocked",
     "cancelled",
     "completed",
     "damaged",
     "dead",
     "delayed",
+    "departed",
     "dropped",
     "expired",
     "gone",

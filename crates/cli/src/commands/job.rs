@@ -64,7 +64,7 @@ pub(crate) enum JobCommand {
     /// Queue cancelled jobs again
     Resume(change::Requeue),
     /// Queue failed jobs again
-    Retry(change::Requeue),
+    Retry(change::Retry),
     /// Send jobs to a job queue
     Send(send::Send),
     /// Show a job's state, options, payload, output, progress, logs and failed attempts
@@ -100,7 +100,7 @@ impl JobCommand {
             JobCommand::Release(command) => run(command.run()),
             JobCommand::Report(command) => run(command.run()),
             JobCommand::Resume(targets) => run(targets.resume()),
-            JobCommand::Retry(targets) => run(targets.retry()),
+            JobCommand::Retry(command) => run(command.run()),
             JobCommand::Send(command) => run(command.run()),
             JobCommand::Show(command) => run(command.run()),
             JobCommand::Signal(command) => run(command.run()),

@@ -10,6 +10,7 @@ mod holder;
 mod limits;
 mod missing;
 mod related;
+mod workflows;
 
 use clap::builder::Resettable;
 use clap::{ArgGroup, Args};

@@ -1,4 +1,4 @@
-//! Runs the shop's [tasks](super::tasks) as an SDK's worker does, one step of each job at a time.
+//! Runs the shop's [workflows](super::tasks) as an SDK's worker does, one step of each job at a time.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -28,7 +28,8 @@ struct Run {
 
 impl TaskWorker {
     pub(super) fn new() -> Self {
-        Self { processes: WORKED.map(|_| Process::new()), due: BTreeSet::new(), running: Vec::new() }
+        let processes = WORKED.map(|queue| Process::with_workflow(tasks::workflow(queue)));
+        Self { processes, due: BTreeSet::new(), running: Vec::new() }
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -122,27 +123,33 @@ impl Run {
         elapsed: Duration,
     ) -> anyhow::Result<Value> {
         let took = format!("{}ms", elapsed.as_millis());
-        let step = match action {
+        let workflow = tasks::workflow(self.queue);
+        let mut step = match action {
             Action::Return(result) => json!({ "name": name, "duration": took, "result": result }),
-            Action::Throw(error) => json!({ "name": name, "duration": took, "error": error, "order": 1 }),
-            Action::Pause { kind, duration } => json!({ "name": name, "kind": kind, "duration": duration }),
+            Action::Throw(error) => json!({
+                "name": name, "duration": took, "error": error, "final": true, "exhausted": true, "order": 0
+            }),
+            Action::Pause { kind, duration } => {
+                json!({ "name": name, "kind": kind, "duration": duration, "order": 0 })
+            }
             Action::Call(jobs) => {
                 let lease = &self.job["lease_generation"];
-                let call =
-                    json!({ "lease_generation": lease, "name": name, "total": jobs.len(), "jobs": jobs });
+                let call = json!({
+                    "lease_generation": lease, "name": name, "total": jobs.len(), "jobs": jobs, "workflow": workflow
+                });
                 return Ok(api.post(&format!("{}:call", self.path()), call).await?["step"].take());
             }
         };
+        step["workflow"] = workflow;
         Ok(self.post(api, "step", json!({ "steps": self.fenced(step) })).await?["results"][0]["step"].take())
     }
 
-    /// Suspends the job if the step is pending, and otherwise fails it.
+    /// Suspends the job if the step is pending, and otherwise fails it for good.
     async fn stop_at(&self, api: &Api, step: &Step, stored: &Value) -> anyhow::Result<()> {
-        let numbers = json!([stored["number"]]);
         let error = match (stored["state"].as_str(), &step.action) {
             (None, _) => return Ok(()),
             (Some("pending"), _) => {
-                let jobs = self.fenced(json!({ "wait_for": numbers }));
+                let jobs = self.fenced(json!({ "wait_for": [stored["number"]] }));
                 return self.post(api, "release", json!({ "jobs": jobs })).await.map(drop);
             }
             (_, Action::Throw(error)) => error.clone(),
@@ -151,7 +158,7 @@ impl Run {
             }
             _ => json!({ "name": "TimeoutError", "message": format!("{:?} timed out", step.name) }),
         };
-        let jobs = self.fenced(json!({ "failed_steps": numbers }));
-        self.post(api, "fail", json!({ "jobs": jobs, "output": error })).await.map(drop)
+        let jobs = self.fenced(json!({}));
+        self.post(api, "fail", json!({ "jobs": jobs, "output": error, "terminal": true })).await.map(drop)
     }
 }

@@ -1,9 +1,9 @@
-//! The shop's tasks. Adding a product runs a tree of calls, waits for an editor's approval, and publishes it.
+//! The shop's workflows. Adding a product runs a tree of calls, waits for an editor's approval, and publishes it.
 
 use serde_json::{Value, json};
 
 pub(super) const ROOT: &str = "add-product";
-/// The tasks that have a worker.
+/// The workflows that have a worker.
 pub(super) const WORKED: [&str; 4] = [ROOT, "localize", "translate", "notify-seller"];
 pub(super) const APPROVAL: &str = "approval";
 
@@ -17,7 +17,7 @@ pub(super) enum Story {
     Failing,
     /// The approval is left to the user.
     Unapproved,
-    /// It calls a task that has no worker.
+    /// It calls a workflow that has no worker.
     Held,
 }
 
@@ -47,6 +47,11 @@ pub(super) enum Action {
         kind: &'static str,
         duration: &'static str,
     },
+}
+
+/// Returns the name and version of a queue's workflow.
+pub(super) fn workflow(queue: &str) -> Value {
+    json!({ "name": queue, "version": 1 })
 }
 
 pub(super) fn product(number: u64) -> Value {

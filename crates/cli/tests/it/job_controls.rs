@@ -212,6 +212,27 @@ fn settle_after_steps(server: &Server, steps: &[Value], verb: &str, settlement: 
 }
 
 #[test]
+fn a_workflows_job_shows_its_version_and_a_retry_names_its_failed_steps() {
+    let (_directory, server) = server(&["--set", "retry_limit=0"]);
+    let workflow = json!({ "name": "checkout", "version": 2 });
+    let steps = [(1, "ship"), (2, "mail"), (3, "refund")].map(|(order, name)| {
+        json!({ "name": name, "error": "down", "final": true, "order": order, "workflow": workflow })
+    });
+    let id = settle_after_steps(&server, &steps, "fail", &json!({ "report": { "warnings": ["take care"] } }));
+    assert_eq!(show(&server, &id)["workflow"], workflow);
+    let shown = server.run(&["job", "show", QUEUE, &id]).done();
+    assert!(shown.contains("checkout, version 2") && shown.contains("take care"), "{shown}");
+
+    assert_eq!(server.run(&["job", "retry", QUEUE, &id, "--step", "ship", "--discard-steps"]).code, Some(2));
+    let refusal = server.run(&["job", "retry", QUEUE, &id, "--step", "missing"]);
+    assert!(refusal.code != Some(0) && refusal.stderr.contains("missing"), "{}", refusal.stderr);
+    server.json_one("job-retry", &[QUEUE, &id, "--step", "ship", "--step", "mail"]);
+    let steps = server.json("job-steps", &[QUEUE, &id]);
+    let states: Vec<_> = steps.iter().map(|step| json!([step["superseded"], step["optional"]])).collect();
+    assert_eq!(states, [json!([true, null]), json!([true, true]), json!([null, true])]);
+}
+
+#[test]
 fn failed_steps_show_their_error_and_what_follows() {
     let (_directory, server) = server(&[]);
     let assert_shows = |command: &str, id: &str, lines: &[&[&str]]| {

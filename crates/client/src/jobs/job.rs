@@ -6,7 +6,9 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{JobCaller, JobGroup, JobTarget, JobWait, LogLine, MemberCounts, OnParentFailure, Policy};
+use super::{
+    JobCaller, JobGroup, JobTarget, JobWait, JobWorkflow, LogLine, MemberCounts, OnParentFailure, Policy,
+};
 use crate::diagnosis::Attempt;
 use crate::wire;
 use crate::words::words;
@@ -189,6 +191,18 @@ pub struct Job {
     /// The number of its stored steps, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step_count: Option<u32>,
+    /// The workflow that stored its first step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workflow: Option<JobWorkflow>,
+    /// The time of the first of its consecutive runs that did not repeat its stored steps.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub departure_time: Option<SystemTime>,
+    /// Its workers' first 5 distinct warnings about its use of steps.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// Its `retry_limit` before manual retries and steps raised it, if they have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub original_retry_limit: Option<u32>,
     /// The number of chunks in its stream, including discarded ones, if it has a stream.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chunk_count: Option<u32>,

@@ -84,10 +84,10 @@ pub struct JobStep {
     /// How often a run has been tried, if it has ever failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tries: Option<u32>,
-    /// How many of those tries used no retry, because a circuit breaker was open.
+    /// How many of those tries count as no retry, because a circuit breaker was open or a manual retry followed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tries_refunded: Option<u32>,
-    /// Whether it is a failure that is never superseded.
+    /// Whether it is a failure that only a manual retry can supersede.
     #[serde(rename = "final", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_final: bool,
     /// When a wait's signal was sent.
@@ -99,6 +99,22 @@ pub struct JobStep {
     /// The progress of a call. With one child, its `result` is that child's outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub call: Option<JobCall>,
+    /// Whether a workflow's run may omit it, because a manual retry has named a step that came before it.
+    #[serde(rename = "optional", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_optional: bool,
+    /// Whether it is a pending signal that a worker's schema has refused.
+    #[serde(rename = "refused", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_refused: bool,
+}
+
+/// The workflow that stored a job's first step. The job goes only to workers that run at least this version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobWorkflow {
+    /// The name of its task.
+    pub name: String,
+    /// Its version at that time.
+    pub version: u32,
 }
 
 fn keep_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {

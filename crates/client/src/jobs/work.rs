@@ -115,6 +115,10 @@ pub struct JobTarget {
     /// Whether the job runs its steps again. Only for [`Jobs::retry`] and [`Jobs::resume`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub discard_steps: bool,
+    /// The names of up to 1,000 failed or timed-out steps that run again, even if they are final. Only for
+    /// [`Jobs::retry`], and not with `discard_steps`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<String>,
 }
 
 impl JobTarget {
@@ -129,6 +133,7 @@ impl JobTarget {
             delay: None,
             abort: false,
             discard_steps: false,
+            steps: Vec::new(),
         }
     }
 }
@@ -262,7 +267,8 @@ impl Jobs {
     /// Queues failed jobs again and raises their `retry_limit` by one.
     ///
     /// # Errors
-    /// `job_conflict` if that would violate the queue's policy; nothing changes.
+    /// `job_conflict` if that would violate the queue's policy, and `invalid_field` if a job has no failed step with a
+    /// name in [`JobTarget::steps`]; nothing changes.
     pub async fn retry(&self, queue: &str, jobs: &[JobTarget]) -> Result<Vec<String>, Error> {
         self.change(queue, "retry", jobs, None).await
     }

@@ -175,6 +175,18 @@ pub(super) const ACTIONS: &[Action] = &[
         ..ON_JOB
     },
     Action {
+        name: "retry-step",
+        title: "Retry job and step",
+        explanation: "The step runs again with the same idempotency key. Steps that reacted to its failure, such as \
+                      a refund, are not undone.",
+        operation: "jobQueues.retry",
+        request: "POST jobQueues/$queue:retry",
+        body: r#"{"jobs":[{"id":$id,"steps":[$name]}]}"#,
+        fields: &[QUEUE, Field::given("id", "Job"), Field::filter("name", "Step")],
+        done: "Retried",
+        ..ON_JOB
+    },
+    Action {
         name: "signal-job",
         title: "Send signal",
         explanation: "The job keeps it until it waits for this name.",

@@ -1,9 +1,9 @@
 //! One job, with its timeline, progress, logs and place in its flow.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use millpond_api::response::{Job, JobReferences, Json, RelatedJob};
-use millpond_api::words::JobState;
+use millpond_api::response::{Job, JobReferences, JobStep, Json, RelatedJob};
+use millpond_api::words::{JobState, StepState};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -21,6 +21,8 @@ use crate::visit::Visit;
 
 /// The most parents, and the most children, that the page lists.
 const RELATIVES_MAX: usize = 20;
+/// The most failed steps for which the page offers a retry.
+const FAILED_STEPS_MAX: usize = 10;
 /// The largest flow whose graph is on the page of each of its jobs.
 const DRAWN_MAX: usize = 12;
 
@@ -49,6 +51,8 @@ pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value>
         steps => steps?,
     };
     data["has_steps"] = (!steps.is_empty()).into();
+    data["failed_steps"] = json!(failed_steps(&steps));
+    data["refused_signals"] = json!(refused_signals(&steps));
     data["timeline"] = timeline::draw(&visit.api, &item, &steps, visit.query.get("steps") == "all").await;
     if status_of(&item) == "ready" {
         // In a rolling deploy, the owner can be a server without streams. The rest of the page must still open.
@@ -77,6 +81,20 @@ pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value>
         }
     }
     Ok(data)
+}
+
+/// Returns the distinct names of the last steps that have failed or timed out, and are not about to run again.
+fn failed_steps(steps: &[JobStep]) -> Vec<&str> {
+    let has_failed = |step: &&JobStep| {
+        matches!(step.state, StepState::Failed | StepState::TimedOut) && step.superseded != Some(true)
+    };
+    let mut seen = BTreeSet::new();
+    let names = steps.iter().rev().filter(has_failed).map(|step| step.name.as_str());
+    names.filter(|name| seen.insert(*name)).take(FAILED_STEPS_MAX).collect()
+}
+
+fn refused_signals(steps: &[JobStep]) -> BTreeSet<&str> {
+    steps.iter().filter(|step| step.refused == Some(true)).map(|step| step.name.as_str()).collect()
 }
 
 /// Returns the job of the same queue that does the work of one that was superseded, debounced or deduplicated.

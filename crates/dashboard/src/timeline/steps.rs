@@ -72,11 +72,13 @@ fn row(step: &JobStep, job_end: Option<Time>) -> Row {
     let (state, remark) = state(step, job_end.is_some());
     let end = if kind == Kind::Signal { Some(step.start_time) } else { step.end_time.or(job_end) };
     let is_pending = step.state == StepState::Pending && job_end.is_none();
+    let tries = step.tries.map(|tries| format!("try {tries}"));
+    let optional = (step.optional == Some(true)).then(|| "optional since a retry".to_owned());
     Row {
         remark,
         is_work: kind == Kind::Step,
         note: step.deadline.filter(|_| is_pending).map(|at| format!("{deadline} {}", time::render(at.0))),
-        facts: step.tries.iter().map(|tries| format!("try {tries}")).collect(),
+        facts: tries.into_iter().chain(optional).collect(),
         error: step.error.as_ref().map(error_text),
         result: step.result.as_ref().map(result_text),
         ..Row::new(kind, name, state, step.start_time, end)
@@ -89,6 +91,9 @@ fn state(step: &JobStep, job_has_ended: bool) -> (&'static str, Option<&'static 
     match (step.state, step.kind) {
         (StepState::Pending, StepKind::Run) if job_has_ended => ("failed", Some("Not retried")),
         (StepState::Pending, StepKind::Run) => ("retrying", None),
+        (StepState::Pending, StepKind::Signal) if step.refused == Some(true) => {
+            ("not_received", Some("Refused"))
+        }
         (StepState::Pending, StepKind::Signal) => ("not_received", None),
         (StepState::Pending, _) if job_has_ended => ("unfinished", None),
         (StepState::Pending, StepKind::Sleep) => ("sleeping", None),

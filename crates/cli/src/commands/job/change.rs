@@ -119,16 +119,30 @@ impl Requeue {
         self.targets.change(&wording, self.jobs(), async |api, jobs| api.resume(queue, jobs).await).await
     }
 
-    pub(super) async fn retry(&self) -> Outcome {
-        let wording = Wording { verb: "retry", done: "retried", states: "failed and not yet redriven" };
-        let queue = &self.targets.queue;
-        self.targets.change(&wording, self.jobs(), async |api, jobs| api.retry(queue, jobs).await).await
-    }
-
     fn jobs(&self) -> Vec<JobTarget> {
         let mut jobs = self.targets.jobs.clone();
         jobs.iter_mut().for_each(|job| job.discard_steps = self.discard_steps);
         jobs
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Retry {
+    /// Run this failed or timed-out step again, even if its failure is final or was caught; repeatable
+    #[arg(long = "step", value_name = "NAME", conflicts_with = "discard_steps")]
+    steps: Vec<String>,
+
+    #[command(flatten)]
+    requeue: Requeue,
+}
+
+impl Retry {
+    pub(super) async fn run(&self) -> Outcome {
+        let wording = Wording { verb: "retry", done: "retried", states: "failed and not yet redriven" };
+        let targets = &self.requeue.targets;
+        let mut jobs = self.requeue.jobs();
+        jobs.iter_mut().for_each(|job| job.steps.clone_from(&self.steps));
+        targets.change(&wording, jobs, async |api, jobs| api.retry(&targets.queue, jobs).await).await
     }
 }
 

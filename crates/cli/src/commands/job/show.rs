@@ -1,7 +1,7 @@
 //! `millpond job show`, and the table of jobs that other commands print.
 
 use clap::Args;
-use millpond_client::jobs::{Job, JobReference, JobStep, JobWait, StepKind};
+use millpond_client::jobs::{Job, JobReference, JobStep, JobWait, JobWorkflow, StepKind};
 use millpond_client::{Error, ErrorCode};
 use serde_json::value::RawValue;
 
@@ -94,6 +94,9 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference], jour
         ("lease", job.lease_generation.map(|_| lease(job)).unwrap_or_default()),
         ("progress", json(job.progress.as_deref())),
         ("steps", job.step_count.map(|count| count.to_string()).unwrap_or_default()),
+        ("workflow", job.workflow.as_ref().map(workflow).unwrap_or_default()),
+        ("departed", job.departure_time.map(when).unwrap_or_default()),
+        ("warnings", job.warnings.join(" ")),
         ("chunks", job.chunk_count.map(|count| count.to_string()).unwrap_or_default()),
         ("waiting for", job.waiting_for.as_ref().map(waiting_for).unwrap_or_default()),
         ("called by", caller.unwrap_or_default()),
@@ -127,6 +130,10 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference], jour
     attempts::append(fields(&pairs), &job.attempts)
         + &steps::failures(journal, job.state.is_finished())
         + &logs(job)
+}
+
+fn workflow(workflow: &JobWorkflow) -> String {
+    format!("{}, version {}", workflow.name, workflow.version)
 }
 
 fn waiting_for(wait: &JobWait) -> String {

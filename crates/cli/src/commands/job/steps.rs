@@ -127,6 +127,7 @@ fn state(step: &JobStep, job_has_ended: bool) -> String {
         (_, Some(deadline)) if awaits_retry(step) => {
             format!("retry at {}", when(deadline))
         }
+        _ if step.is_refused => "refused".to_owned(),
         (StepState::Failed, _) if step.is_final => "failed (final)".to_owned(),
         (StepState::Failed, _) if step.superseded => "failed (retryable)".to_owned(),
         (StepState::Failed, _) if step.call.is_none() => "failed (caught)".to_owned(),

@@ -5,7 +5,7 @@ use millpond_client::diagnosis::{AttemptOutcome, Diagnosis, LossKind, MessageDia
 use millpond_client::jobs::JobQueue;
 
 use super::limits::{self, Names};
-use super::{findings, missing};
+use super::{findings, missing, workflows};
 use crate::commands::job::state;
 use crate::commands::reader::Reader;
 use crate::output::safe;
@@ -164,7 +164,7 @@ fn advice_on_job_queue(queue: &str, reason: &str) -> String {
         "worker_missing" => format!(
             "find it with `millpond workers {queue}`, and if it has exited, return any jobs that it holds with `millpond job release {queue} JOB` and start another"
         ),
-        "workers_outdated" => "start a worker whose TypeScript or Python SDK is newer than 0.4".to_owned(),
+        "workers_outdated" => "start a worker that runs at least that version of the job's workflow, or for a task one whose TypeScript or Python SDK is newer than 0.4".to_owned(),
         "workers_busy" => format!(
             "raise the workers' concurrency or add workers; `millpond workers {queue}` shows what they are running; a handler that is still stopping keeps its slot, so restart its worker if it hangs"
         ),
@@ -250,6 +250,9 @@ pub(super) fn on_message(reader: &Reader, found: &MessageDiagnosis, can_replay: 
         return format!("follow the job that holds it up with `millpond why {} {}`", last.queue, last.id);
     }
     let is_damaged = found.attempts.last().is_some_and(|last| last.outcome == AttemptOutcome::Damaged);
+    if let Some(advice) = workflows::on_job(&words, id, found) {
+        return advice;
+    }
     match (&found.reason, found.job_id.is_some(), &found.queue) {
         (MessageReason::Dead, true, _) if is_damaged => format!(
             "a plain retry fails again. If a step is damaged, `millpond job retry {words} {id} --discard-steps` runs \

@@ -46,15 +46,14 @@ pub(crate) async fn get(
     Ok(respond(&Demand { demand: found.queues.values().sum(), ..found }))
 }
 
-/// Parses a list such as `checkout:2,refund:1`, which can be empty.
+/// Parses a list such as `checkout:2,refund:1`.
 fn workflows(list: &str) -> Result<WorkflowVersions, ApiError> {
     let parse = |item: &str| {
         let (name, version) = item.rsplit_once(':')?;
         Some(Workflow { name: name.into(), version: version.parse().ok().filter(|version| *version > 0)? })
     };
     let invalid = |item| Fault::new("NAME:VERSION, with a version from 1").at("workflows", item).into();
-    let items = list.split(',').map(str::trim).filter(|item| !item.is_empty());
-    items.map(|item| parse(item).ok_or_else(|| invalid(item))).collect()
+    list.split(',').map(str::trim).map(|item| parse(item).ok_or_else(|| invalid(item))).collect()
 }
 
 fn checked(name: &str) -> Result<Box<str>, ApiError> {

@@ -77,7 +77,7 @@ fn job_queues() -> Vec<Operation> {
         Operation::new(POST, Environment, "jobs:declare", "declare_jobs", Consumes, handler!(queues::declare))
             .named(QUEUES, "jobs.declare", "Declare job queues and their tasks")
             .description("Jobs that have not started get the declared options, except those that their sender gave.")
-            .body("JobDeclareInput").returns("JobsDeclared").codes(&[MissingField, QueueLimit, UnsuitedResource]),
+            .body("JobDeclareInput").returns("JobsDeclared").codes(&[InvalidState, MissingField, QueueLimit, UnsuitedResource]),
         on_queue("jobs:supervise", "supervise_jobs", Consumes, handler!(queues::supervise))
             .named(QUEUES, "jobs.supervise", "Wait for due work")
             .description("Returns when the expiry, retention and schedules that are due have been handled, or after 10 s.")
