@@ -38,6 +38,7 @@ pub(crate) mod tasks;
 mod tenants;
 mod turns;
 pub(crate) mod workers;
+pub(crate) mod workflows;
 mod workload;
 
 use std::collections::BTreeMap;

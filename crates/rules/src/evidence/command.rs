@@ -124,6 +124,7 @@ pub enum Blocker {
 
 /// A message's current location or outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[allow(clippy::large_enum_variant, reason = "the larger variant is the usual one")]
 pub enum Whereabouts {
     /// There is no record of it.
     Gone,

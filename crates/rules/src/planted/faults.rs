@@ -271,6 +271,8 @@ pub enum PlantedFault {
     ReceivedFailureRenewed,
     /// A signal that a worker refuses is not stored again.
     RefusedSignalLost,
+    /// A workflow's retry of a step passes a limit that ignores resumed jobs.
+    StepRetrySkipsLimit,
     /// A workflow's new step does not renew the job's attempts.
     WorkflowAttemptsNotRenewed,
 }
@@ -438,7 +440,7 @@ impl PlantedFault {
     ];
 
     /// The faults that only workflows reveal.
-    pub const WORKFLOWS: [Self; 9] = [
+    pub const WORKFLOWS: [Self; 10] = [
         Self::AcceptedSignalStaysRefused,
         Self::DepartureFreesKey,
         Self::DepartureNeverFails,
@@ -447,6 +449,7 @@ impl PlantedFault {
         Self::LowerVersionGetsJob,
         Self::ReceivedFailureRenewed,
         Self::RefusedSignalLost,
+        Self::StepRetrySkipsLimit,
         Self::WorkflowAttemptsNotRenewed,
     ];
 

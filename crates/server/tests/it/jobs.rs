@@ -57,6 +57,7 @@ mod steps;
 mod streams;
 mod trace_context;
 mod workers;
+mod workflows;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,6 +9,7 @@ mod requests;
 mod scene;
 mod stored;
 mod table;
+mod workflows;
 
 use std::collections::BTreeSet;
 

@@ -33,7 +33,7 @@ pub(super) fn lane(job: &Job) -> Option<String> {
         _ if matches!(job.aside(), Some(Aside::Cost(_))) => return None,
         Policy::Singleton | Policy::Stately => job.key(),
         _ if job.is_fair || job.row.needs_current_worker() || job.row.behind || job.aside().is_some() => "",
-        _ if job.row.waits_for_key => "",
+        _ if job.row.waits_for_key || job.row.workflow().is_some() => "",
         _ => group.map(|_| "")?,
     };
     let (id, tier) = group.map_or(("", ""), |group| (&group.id, group.tier.as_deref().unwrap_or_default()));
@@ -41,8 +41,9 @@ pub(super) fn lane(job: &Job) -> Option<String> {
     let resumed = if job.row.resumption == Some(Resumption::Apart) { "/resumed" } else { "" };
     let behind = if job.row.behind { "/behind" } else { "" };
     let waits = if job.row.waits_for_key { "/waits" } else { "" };
+    let workflow = job.row.workflow().map(|own| format!("/{}/{}", own.version, own.name)).unwrap_or_default();
     Some(format!(
-        "lane/{key}\u{1}{id}\u{1}{tier}\u{1}{}{failed}{resumed}{behind}{waits}\u{1}",
+        "lane/{key}\u{1}{id}\u{1}{tier}\u{1}{}{failed}{resumed}{behind}{waits}{workflow}\u{1}",
         job.delivery.priority
     ))
 }
@@ -168,6 +169,9 @@ impl Expected {
                 self.index(ordered(job, "stuck/"), job)?;
             }
         } else if job.is_ready() {
+            if let Some(workflow) = job.row.workflow() {
+                self.count(key(job, format_args!("workflow/{:08x}/{}", workflow.version, workflow.name)));
+            }
             is_listed = !job.row.detached && self.add_ready(job, stored)?;
         } else if state.is_queued() {
             is_listed = true;

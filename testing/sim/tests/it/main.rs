@@ -27,3 +27,4 @@ mod tasks;
 mod transactions;
 mod warm;
 mod workers;
+mod workflows;

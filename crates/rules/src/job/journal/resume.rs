@@ -64,7 +64,7 @@ impl Job {
 
     /// Returns whether its next run is one that a limit can ignore. A workflow's retry of a step counts as a start.
     pub(in crate::job) fn only_resumes(&self) -> bool {
-        self.row.resumption.is_some() && !self.row.has_step_to_retry()
+        self.row.resumption.is_some() && (!self.row.has_step_to_retry() || planted!(StepRetrySkipsLimit))
     }
 
     pub(in crate::job) fn resumes_apart(&self) -> bool {

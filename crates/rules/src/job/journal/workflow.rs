@@ -77,8 +77,7 @@ impl JobRow {
     }
 
     /// Returns whether it is a workflow's job with a failed step that will be tried again.
-    #[must_use]
-    pub fn has_step_to_retry(&self) -> bool {
+    pub(in crate::job) fn has_step_to_retry(&self) -> bool {
         self.journal.as_ref().is_some_and(|journal| journal.steps_to_retry > 0)
     }
 }

@@ -164,6 +164,7 @@ pub enum ExternalJob {
 /// One step of [`JobCommand::Commit`]. The first field is the queue's name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
+#[allow(clippy::large_enum_variant, reason = "its variants are released")]
 pub enum JobStep {
     /// Cancels the jobs of a standard queue that are queued now, except those that wait for a parent. The request is
     /// stored, and later commits carry it out in pages.

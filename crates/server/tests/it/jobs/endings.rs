@@ -3,6 +3,7 @@
 mod calls;
 mod clean_up;
 mod viewers;
+mod workflows;
 
 use serde_json::{Value, json};
 

@@ -132,6 +132,7 @@ impl World {
             timeout: None,
             detached: false,
             replay: None,
+            workflow: None,
         };
         let outcome = self.call(JobCommand::Call((*job.queue).into(), call.into()))?;
         if matches!(outcome, None | Some(JobOutcome::Called(StepStored::Refused(_)))) {

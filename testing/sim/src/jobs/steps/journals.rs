@@ -18,7 +18,7 @@ fn journal(job: &Job) -> (Journal, &'static str) {
     (journal.as_deref().cloned().unwrap_or_default(), kind)
 }
 
-pub(super) fn resets(job: &Job) -> u32 {
+pub(in crate::jobs) fn resets(job: &Job) -> u32 {
     journal(job).0.resets
 }
 
@@ -46,7 +46,7 @@ pub(in crate::jobs) fn steps(stored: &Stored, job: &Job) -> Vec<StepView> {
 }
 
 /// Counts the signals and waits that hold some data.
-pub(super) fn copies(steps: &[StepView], data: Option<&str>) -> usize {
+pub(in crate::jobs) fn copies(steps: &[StepView], data: Option<&str>) -> usize {
     steps.iter().filter(|step| step.result.as_deref() == data).count()
 }
 
@@ -134,7 +134,7 @@ pub(super) fn check_one_grew(before: &Stored, after: &Stored) -> Verdict {
     Ok(())
 }
 
-fn check_counts(job: &Job, steps: &[StepView], input: Option<&str>) -> Verdict {
+pub(in crate::jobs) fn check_counts(job: &Job, steps: &[StepView], input: Option<&str>) -> Verdict {
     let (Journal { length, bytes, binding_failures, lapsed_failures, .. }, _) = journal(job);
     let size_of = |text: Option<&str>| text.map_or(0, str::len) as u32;
     let size = steps.iter().map(|step| step.row.size_bytes()).sum::<u64>() + u64::from(size_of(input));
