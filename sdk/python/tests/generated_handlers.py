@@ -6,6 +6,7 @@ from typing import NamedTuple
 SIGNALS = ("yes", "no")
 KEYED = "keyed"
 """A shared name whose steps read their keys."""
+ALWAYS = range(1000)
 
 
 class Step(NamedTuple):
@@ -50,9 +51,10 @@ PARALLEL = ("gather", "gather", "return_exceptions", "task_group", *RACES)
 
 
 class Reader:
-    def __init__(self, data):
+    def __init__(self, data, *, is_workflow=False):
+        self.is_workflow = is_workflow
         self.bytes = itertools.chain(data, itertools.repeat(0))
-        self.is_async = self.pick(*[True] * 15, False)
+        self.is_async = self.pick(*[True] * (7 if is_workflow else 15), False)
         self.deploy_at_run = self.pick(None, None, None, None, 1, 2)
         self.step_names = self.pick(*[(None, "shared")] * 3, (KEYED,))
 
@@ -79,13 +81,16 @@ class Reader:
         return Block(kind, [self.node(depth - 1, is_racing or kind in RACES) for _ in range(count)])
 
     def calls(self):
-        name = None if self.deploy_at_run else self.pick(None, None, "shared")
+        name = None if self.deploy_at_run or self.is_workflow else self.pick(None, None, "shared")
         count = 2 if name else self.pick(1, 1, 3, 3, 0)
         endings = tuple(self.pick(*["completed"] * 6, "failed", "cancelled") for _ in range(count))
         return Calls(name, endings, self.pick(None, None, None, 90, 0.01), self.pick(False, False, True))
 
     def step(self, is_racing):
         seconds = self.pick(0, 0, 0.002, 0.002, 0.01, 0.03, 0.03, 1.2)
+        if self.is_workflow:
+            fails_on = self.pick((), (), (), (1,), (1, 2), (1, 2, 3, 4), ALWAYS)
+            return Step(None, seconds, fails_on, self.pick(None, None, 0, 0, 1))
         # A deploy that changes a contestant changes the race, and one that moves a repeated name renumbers it.
         if self.deploy_at_run and not is_racing and (version := self.pick(None, None, 1, 2)):
             return Step(None, seconds, only_in_version=version)
@@ -95,3 +100,7 @@ class Reader:
 
 def read_scenario(data):
     return Reader(data).scenario()
+
+
+def read_workflow(data):
+    return Reader(data, is_workflow=True).scenario()

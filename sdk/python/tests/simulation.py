@@ -1,7 +1,6 @@
 """Runs one job through the SDK's runner, with a journal in memory in place of the server, and a virtual clock."""
 
 import asyncio
-import functools
 import inspect
 import json
 from copy import deepcopy
@@ -41,7 +40,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
 
 class Simulation:
-    def __init__(self, function, *args, **options):
+    def __init__(self, function, *args, is_workflow=False, **options):
         self.clock = SkippingSelector()
         self.journal = MemoryJournal(self.date)
         self.is_async = inspect.iscoroutinefunction(function)
@@ -52,7 +51,7 @@ class Simulation:
         self.signal_count = 0
         self.app = Millpond(url="http://127.0.0.1:1", tracing=False)
         self.app._client.own.request = self.request
-        self.app.task(name="task", **options)(function)
+        (self.app.workflow if is_workflow else self.app.task)(name="task", **options)(function)
         self.job = {"id": "job", "queue": "default", "lease_generation": "1", "expire_in": "900s"}
         self.job |= {"retry_count": 0, "retry_limit": 3, "data": {"task": "task", "args": list(args)}}
 
@@ -86,7 +85,8 @@ class Simulation:
             self.linger = body["linger"]
             reply = {}
         else:
-            reply = {"steps": list(self.journal.steps.values()), "input": self.journal.input, "linger": self.linger}
+            steps = [*self.journal.steps.values(), *self.journal.pending_signals]
+            reply = {"steps": steps, "input": self.journal.input, "linger": self.linger}
         text = json.dumps(reply)
         if self.is_async:
             yield Sleep(self.latency())
@@ -96,17 +96,21 @@ class Simulation:
         self.skip(0.001)
         self.signal_count += 1
         signal = {"number": self.signal_count, "name": name, "result": data, "start_time": self.date().isoformat()}
-        self.journal.add_signals([signal])
+        self.journal.add_signals([signal | {"kind": "signal"}])
 
     def skip(self, seconds=HOUR):
         self.clock.time += seconds
         self.journal.advance()
 
+    def create_execution(self, job):
+        return Execution(self.app._registry, deepcopy(job), self.report)
+
     def execute(self):
         job = self.job | {"step_count": len(self.journal.steps), "has_input": self.journal.input is not None}
-        create = functools.partial(Execution, self.app._registry, deepcopy(job), self.report)
+        if self.journal.workflow:
+            job["workflow"] = self.journal.workflow
         if not self.is_async:
-            self.execution = create()
+            self.execution = self.create_execution(job)
             self.execution.run()
             return self.execution.settlement
         loop = VirtualLoop(self.clock)
@@ -116,7 +120,7 @@ class Simulation:
         real_clock = _clock._CLOCK
         _clock._CLOCK = (loop.time,)
         try:
-            self.execution = create()
+            self.execution = self.create_execution(job)
             with asyncio.Runner(loop_factory=lambda: loop) as runner:
                 runner.get_loop().run_until_complete(self.execution.arun())
         finally:
@@ -126,19 +130,21 @@ class Simulation:
 
     def settle(self, settlement):
         self.journal.supersede(settlement.fields.get("failed_steps", []))
-        self.job["retry_count"] += settlement.verb in ("fail", "terminal")
+        self.job["retry_count"] += settlement.verb in ("fail", "terminal") and "departed" not in settlement.fields
         self.job["resumed"] = "wait_for" in settlement.fields
 
     def run(self):
-        """Runs the task once, and returns `suspend` or the verb of its settlement."""
+        """Runs the task once, and returns `suspend`, `depart` or the verb of its settlement."""
         settlement = self.execute()
         self.settle(settlement)
+        if "departed" in settlement.fields:
+            return "depart"
         return "suspend" if "wait_for" in settlement.fields else settlement.verb
 
     def result(self):
         """Runs the job through its sleeps and retries."""
         for _ in range(20):
-            if (verb := self.run()) in ("complete", "terminal"):
+            if (verb := self.run()) in ("complete", "terminal", "depart"):
                 break
             self.skip()
         assert verb == "complete", self.execution.settlement

@@ -110,6 +110,17 @@ def ran_once(handle):
     return (job.retry_count, job.attempts) == (0, [])
 
 
+def shown(events):
+    """Returns the chunks that a viewer is left with."""
+    chunks = []
+    for event in events:
+        if event.type == "chunk":
+            chunks.append(event)
+        elif event.type == "discard":
+            chunks = [chunk for chunk in chunks if not event.covers(chunk)]
+    return [chunk.data for chunk in chunks]
+
+
 def blocks(page):
     return re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
 

@@ -112,6 +112,50 @@ def run(spawn):
     return run
 
 
+def test_a_workflow_retries_its_steps_and_refuses_one_inside_its_own_atomic_block(run):
+    tasks = """
+        from django.db import transaction
+        from millpond import current_workflow
+        from millpond.django import workflow
+
+        errors = [KeyError()]
+
+        def charge():
+            if errors:
+                raise errors.pop()
+            return (1, 2)
+
+        @task
+        @workflow(version=2)
+        async def order():
+            job = current_workflow()
+            return [repr(await job.astep("charge", asyncio.to_thread, charge)), job.version]
+
+        @task
+        @workflow
+        @transaction.atomic
+        def careless():
+            current_workflow().step("charge", int)
+
+        @task
+        @workflow
+        def careful():
+            return current_workflow().step("charge", transaction.atomic(charge))
+    """
+    script = """
+        from millpond.testing import TestServer
+        with TestServer() as server, transaction.atomic():
+            results = [order.enqueue(), careless.enqueue(), careful.enqueue()]
+            jobs = server.drain(raise_errors=False)
+            for result in results:
+                result.refresh()
+        assert (results[0].return_value, results[2].return_value) == (["(1, 2)", 2], [1, 2])
+        assert (jobs[0].workflow.name, jobs[1].retry_count, results[1].status) == ("shop.tasks.order", 0, "FAILED")
+        assert "step 'charge' is inside atomic()" in jobs[1].output["message"]
+    """
+    run(script, tasks=tasks, data_dir="data")
+
+
 def test_results_with_a_sender_key(run, request):
     server = SecuredServer("--data-dir", "server")
     request.addfinalizer(server.kill)

@@ -14,7 +14,7 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
-from support import WAIT, blocks, eventually, extend_tasks, finish, free_port, listens, started, unknown_field
+from support import WAIT, blocks, eventually, extend_tasks, finish, free_port, listens, shown, started, unknown_field
 
 from millpond import Millpond, MillpondError, current_job
 from millpond._streams.buffer import ChunkBuffer
@@ -79,16 +79,6 @@ def open_aliases(request):
 
 urlpatterns = [path("sync/<id>", sync_view), path("async/<id>", async_view), path("open", open_aliases)]
 """
-
-
-def shown(events):
-    chunks = []
-    for event in events:
-        if event.type == "chunk":
-            chunks.append(event)
-        elif event.type == "discard":
-            chunks = [chunk for chunk in chunks if not event.covers(chunk)]
-    return [chunk.data for chunk in chunks]
 
 
 def serve(source, site, proxy, spawn):

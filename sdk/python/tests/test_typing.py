@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Iterator
 from typing import Any, assert_type
 from millpond import CallError, FailureEvent, Job, JobContext, JobFailure, JobHandle, Millpond, current_job
+from millpond import current_workflow
 
 app = Millpond()
 
@@ -49,6 +50,13 @@ def negate(a: int) -> int:
 @app.task(on_failure=add, retry_limit=0)
 async def divide(a: int, b: int) -> float:
     return a / b
+
+@app.workflow(version=2, on_failure=add, retry_limit=5)
+async def checkout(a: int, b: int) -> str:
+    job = current_workflow()
+    job.sleep("nap", 1)  # type: ignore[operator]
+    assert_type(checkout.enqueue(a, job.version), JobHandle[str])
+    return await job.using(retries=0).astep("greet", greet, "ada")
 
 @app.task(on_failure=add)  # type: ignore[arg-type]
 def other_arguments(a: str) -> None: ...

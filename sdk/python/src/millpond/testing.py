@@ -131,11 +131,10 @@ class TestServer:
         declared: set[tuple[int, str]] = set()
         yield from self._supervise()
         while found := (yield from self._next_job(declared)) or (yield from self._late_job(declared)):
-            if not (job := (yield from self._work(*found, raise_errors))):
-                continue
-            done.append(job)
-            if job.raw.keys() & {"step_count", "caller"}:
-                yield from self._supervise()
+            if job := (yield from self._work(*found, raise_errors, deadline)):
+                done.append(job)
+                if job.raw.keys() & {"step_count", "caller"}:
+                    yield from self._supervise()
             if now() >= deadline and (yield from self._ready_queues()):
                 raise MillpondError("drain_timeout", f"jobs are still ready after {timeout} s and {len(done)} attempts")
         return done
@@ -200,10 +199,10 @@ class TestServer:
                 return _registry_for(job, owners[0], newest_first), job
         return None
 
-    def _work(self, registry: Registry, job: Wire, raise_errors: bool) -> Operation[Job | None]:
+    def _work(self, registry: Registry, job: Wire, raise_errors: bool, deadline: float) -> Operation[Job | None]:
         """Returns None if the job was released only for a workflow's replay."""
         reports = _Reports(self._connection, job)
-        execution = yield from _run_with_replays(registry, job, reports)
+        execution = yield from _run_with_replays(registry, job, reports, deadline)
         job_path = f"/jobQueues/{job['queue']}/jobs/{job['id']}"
         request = self._connection.request
         verb = execution.settlement.verb
@@ -239,13 +238,13 @@ class TestServer:
         yield from settle_unfenced(execution, settlement.verb)
 
 
-def _run_with_replays(registry: Registry, job: Wire, reports: "_Reports") -> Operation[Execution]:
+def _run_with_replays(registry: Registry, job: Wire, reports: "_Reports", deadline: float) -> Operation[Execution]:
     """Keeps the lease, so that no rate limit counts a replay. Only a release discards the chunks that one repeats."""
     while True:
         execution = Execution(registry, deepcopy(job), reports.add)
         execution.state.replay_every_step()
         yield _Run(execution)
-        if not execution.asks_for_replay or reports.has_emitted:
+        if not execution.asks_for_replay or reports.has_emitted or now() >= deadline:
             return execution
         yield from reports.store()
         job = job | {"has_run_under_lease": True, "resumed": True}

@@ -191,10 +191,12 @@ class Failures:
             )
         elif stored and not repeated and not has_run_steps:
             last = stored[-1]
-            if last.key.kind == "run" or last.entry.get("order") != 0:
-                remedy = f"no retry repeats; retry(steps=[{last.key.name!r}]) does"
-            else:
+            if last.key.kind != "run" and last.entry.get("order") == 0:
                 remedy = "only a manual retry repeats"
+            elif last.state == "completed":
+                remedy = "no retry repeats; retry(discard_steps=True) runs the job from the start"
+            else:
+                remedy = f"no retry repeats, except retry(steps=[{last.key.name!r}])"
             self._writer.warn(
                 f"the attempt failed after the stored failure or timeout of {last.key.name!r}, which {remedy}"
             )

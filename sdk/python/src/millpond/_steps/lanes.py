@@ -85,6 +85,10 @@ class Lane:
         self._gate.check_open()
         yield from Lane.deliver(self, call)
 
+    def place_failures(self) -> list[Call]:
+        """Orders the other calls in `deliver_alone`, so that they are delivered before anything new starts."""
+        return []
+
     def deliver_cancellation(self, call: Call) -> Operation[None]:
         yield from ()
 
@@ -146,7 +150,7 @@ class LoopLane(Lane):
 
     def start(self, call: Call) -> Operation[None]:
         # Replay comes first, because it can cancel the call, as it did the loser of a race.
-        if (call.key.kind != "run" or not self._journal.is_empty) and not self._is_alone(call):
+        if (call.key.kind != "run" or not self._journal.is_empty or self._failed) and not self._is_alone(call):
             self._starting.append(call)
             yield from self._park(call)
         yield from super().start(call)
@@ -198,10 +202,17 @@ class LoopLane(Lane):
             self._failed[call] = None
             yield from self._park(call)
             # A branch that awaited something else can have started a step since the release.
-            while self._has_running_step():
+            while call.order is None and self._has_running_step():
                 yield from self._park(call)
         yield from super().deliver_alone(call)
         self._note_order(call)
+
+    def place_failures(self) -> list[Call]:
+        calls = [call for call in self._failed if call.order is None]
+        for call in calls:
+            self._journal.place(call)
+            self.hold(call)
+        return calls
 
     def _note_order(self, call: Call) -> None:
         if call.task and call.task is not self.branches.main:

@@ -69,10 +69,11 @@ class _Step:
                 if call.state == "pending":
                     yield from self._steps.suspension.until_one_ends(self._lane, [call])
                 yield from self._try()
-            is_unreceived = call.order is None
-            if is_unreceived:
+            if call.order is None:
                 self._steps.failures.note_retry(call)
-            yield from (self._lane.deliver_alone if is_unreceived else self._lane.deliver)(call)
+                yield from self._lane.deliver_alone(call)
+            else:
+                yield from self._lane.deliver(call)
         except asyncio.CancelledError as cancellation:
             yield from self._lane.deliver_cancellation(call)
             if self._steps.rules.stores_cancellations:
@@ -82,8 +83,8 @@ class _Step:
             return self._results.load(call.entry)
         rules = self._steps.rules
         error = rules.restore_error(call) if self._error is None or rules.holds_failures else self._error
-        if is_unreceived:
-            self._steps.defer(Write(call, {"number": call.entry["number"], "order": call.order}, has_replay=False))
+        if rules.holds_failures:
+            self._record_receipts()
         elif call.state == "absent":
             self._steps.defer(Write(call, self._failure(error) | {"order": call.order}))
         self._steps.failures.add(call, error)
@@ -131,6 +132,9 @@ class _Step:
                 with tracing.step_span(self._attempt.client, self._attempt.job, self._name, call.key.occurrence):
                     yield from self._run_function()
             except Exception as error:
+                if self._attempt.is_cancelled and self._steps.rules.holds_failures:
+                    # It is not stored, so a workflow must not compensate for it.
+                    self._gate.check_verdict()
                 if error is not self._error or error is self._gate.verdict or self._attempt.is_cancelled:
                     raise
                 yield from self._fail(error)
@@ -186,7 +190,7 @@ class _Step:
 
     def _store_unreceived(self, error: Exception, is_outage: bool | None, delay: float | None) -> Operation[None]:
         """Stores a failed try of a workflow's step. A final one has the order 0 until something depends on it."""
-        retry = given(outage=is_outage, retry_delay=None if delay is None else duration(delay))
+        retry = given(outage=is_outage, retry_delay=delay)
         if not self._attempt.rules.retries(error):
             fields = self._failure(error) | given(outage=is_outage) | {"final": True, "order": 0}
         elif self._is_last_try:
@@ -196,6 +200,14 @@ class _Step:
         yield Shielded(self._store(fields, None, has_replay="replay" in fields))
         if self._call.state != "failed":
             yield from self._steps.announce_retry(self._attempt, self._name, error, self._duration)
+
+    def _record_receipts(self) -> None:
+        """Includes the failures beside this one. A manual retry would otherwise run them after their compensation."""
+        for call in (self._call, *self._lane.place_failures()):
+            if not call.entry["order"]:
+                receipt = Write(call, {"number": call.entry["number"], "order": call.order}, has_replay=False)
+                # Even a call that is already open stores it before it starts.
+                self._steps.writer.defer(receipt, 0)
 
     def _store_last_try(self, fields: Wire, feature: str) -> Operation[None]:
         """While a circuit breaker is open, the server refunds the try, and the step has no outcome after all."""

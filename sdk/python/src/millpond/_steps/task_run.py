@@ -146,6 +146,8 @@ class TaskRun:
             return
         store = self._open_store()
         listing = yield from store.load()
+        if attempt.rules.is_workflow and listing["steps"] and not listing["workflow"]:
+            listing["workflow"] = yield from self._stored_workflow()
         self._source_input = listing.get("source_input", self._source_input)
         self.steps = self._create_steps(store, listing)
         self.steps.gate.check_verdict()
@@ -236,6 +238,15 @@ class TaskRun:
         store = client.inline_steps.setdefault(attempt.id, InlineSteps(client.connection, attempt.job, client.coder))
         store.begin(attempt.retry_count)
         return store
+
+    def _stored_workflow(self) -> Operation[Wire | None]:
+        """An earlier run under the same lease can have stored the first step after the fetch."""
+        attempt = self.attempt
+        if not attempt.job.get("has_run_under_lease"):
+            return None
+        path = f"/jobQueues/{attempt.queue}/jobs/{attempt.id}"
+        job: Wire = yield from attempt.persist(lambda: attempt.client.connection.request("GET", path, retry=False))
+        return job.get("workflow")
 
     def _logged_lines(self) -> Operation[list[str]]:
         attempt = self.attempt

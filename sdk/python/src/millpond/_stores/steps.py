@@ -56,7 +56,7 @@ class ServerSteps:
         """The job's new limit, once a step has renewed it."""
         self._server = server
         self._coder = coder
-        self._job = job
+        self._workflow = job.get("workflow")
         self._fence = {name: job.get(name) for name in ("id", "lease_generation")}
         self._queue_path = f"/jobQueues/{job['queue']}"
         self._path = f"{self._queue_path}/jobs/{job['id']}"
@@ -68,12 +68,8 @@ class ServerSteps:
         pages = yield from self._persist(lambda: self._server.whole_pages(f"{self._path}/steps"))
         listed = (step for page in pages for step in page["steps"] if step["kind"] != "signal" or step.get("refused"))
         steps = list(map(self._coder.decode_step, listed))
-        job = self._job
-        if steps and job.get("has_run_under_lease") and "workflow" not in job:
-            # The fetch can have preceded the first step.
-            job = yield from self._persist(lambda: self._server.request("GET", self._path, retry=False))
         listing = self._coder.decode_fields(pages[0], "input", "source_input")
-        return listing | {"steps": steps, "workflow": job.get("workflow")}
+        return listing | {"steps": steps, "workflow": self._workflow}
 
     def write(self, items: list[Wire]) -> Operation[list[Wire]]:
         """Returns the `outcome` of each item, with its `step`. A refusal raises `TerminalError`."""

@@ -84,7 +84,7 @@ class _ErrorCodec(ValueCodec):
         try:
             state = [
                 message_of(error),
-                [self._dump_part("an argument", each) for each in args],
+                [self._dump_part("an argument", each) for each in _without_secrets(args)],
                 {name: self._dump_part(name, _hidden(name, value)) for name, value in fields.items()},
                 [self.dump_error(member, is_cause=is_cause) for member in members],
                 self.dump_error(error.__cause__, is_cause=True) if has_cause and len(self._path) < _DEPTH_MAX else None,
@@ -209,7 +209,7 @@ def _hidden(name: Any, value: object) -> object:
     return _Secret(name) if is_secret(name, value) else value
 
 
-def _without_secrets(value: Any) -> object:
+def _without_secrets(value: Any) -> Any:
     kind = type(value)
     if kind is dict:
         return {name: _hidden(name, item) for name, item in value.items()}

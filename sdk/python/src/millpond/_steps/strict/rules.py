@@ -78,8 +78,7 @@ class StrictRules:
         return None
 
     def check_progress(self, call: Call | None) -> None:
-        if call is None:
-            self._gate.check_verdict()
+        self._gate.check_verdict()
         below = call.order if call and call.is_replayed and call.order else math.inf
         if missing := self._journal.first_missing(below):
             reached = call or next(iter(self._journal.calls.values()), None)

@@ -1,0 +1,464 @@
+"""The six rules of a workflow, and what it refuses. The journal is in memory, and the clock is virtual."""
+
+import asyncio
+import dataclasses
+import inspect
+import json
+import sys
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from datetime import UTC, date, datetime
+
+import httpx2 as httpx
+import pytest
+from freezegun import freeze_time
+from pydantic import BaseModel, TypeAdapter, ValidationError
+from simulation import Simulation
+
+from millpond import (
+    DepartureError,
+    Millpond,
+    MillpondError,
+    RetryAfterError,
+    SnoozeError,
+    TerminalError,
+    current_job,
+    current_step,
+    current_workflow,
+)
+from millpond.testing import TestJob
+
+SECRET = "hunter" + "2"
+
+
+class Declined(Exception):
+    pass
+
+
+@dataclasses.dataclass
+class Row:
+    id: int
+
+
+class Tagged(BaseModel):
+    tags: set[str]
+
+
+def throw(error):
+    raise error
+
+
+def simulate(function, **options):
+    """Passes the job to the function."""
+
+    async def awaiting():
+        return await function(current_workflow())
+
+    is_async = inspect.iscoroutinefunction(function)
+    return Simulation(awaiting if is_async else lambda: function(current_workflow()), is_workflow=True, **options)
+
+
+def refusal(function, **options):
+    world = simulate(function, **options)
+    assert world.run() == "terminal", world.execution.settlement
+    return str(world.execution.error)
+
+
+def in_thread(job):
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(job.step, "a", int).result()
+
+
+async def in_timeout(job):
+    async with asyncio.timeout(60):
+        await job.astep("a", int)
+
+
+async def gathered_in_timeout(job):
+    await asyncio.wait_for(asyncio.gather(job.astep("a", int), job.astep("b", int)), 60)
+
+
+async def in_timed_wait(job):
+    await asyncio.wait([asyncio.create_task(job.astep("a", int))], timeout=60)
+
+
+async def two_waits(job):
+    await asyncio.gather(job.areceive_signal("ok"), job.areceive_signal("ok"))
+
+
+def local_class(job):
+    job.step("a", dataclasses.make_dataclass("Local", []))
+
+
+REFUSALS = [
+    (lambda job: [job.step("a", int) for _ in "12"], "step 'a' is used twice; name it after its item"),
+    (lambda job: [job.sleep_for("a", 0) for _ in "12"], "sleep 'a' is used twice"),
+    (lambda job: [job.call_all("a", []) for _ in "12"], "call 'a' is used twice"),
+    (two_waits, "wait 'ok' starts while another for that signal is open"),
+    (lambda job: job.step("a", lambda: [{1}]), "its result has a set, whose order differs"),
+    (lambda job: job.using(result_type=Tagged).step("a", lambda: {"tags": []}), "its result has a set"),
+    (lambda job: job.using(result_type=int).step("a", str), "a value that does not fit its result_type (its result"),
+    (lambda job: job.step("a", httpx.Response, 200), "an instance of httpx2.Response; return the plain values"),
+    (lambda job: job.step("a", lambda: "x" * (1 << 20)), "its result has 1048578 bytes, limit 1048576"),
+    (lambda job: job.step("a", lambda: (each for each in "ab")), "step 'a' returned a generator"),
+    (local_class, "a class that its module does not have under that name"),
+    (in_thread, "step 'a' is called from a second thread"),
+    (in_timeout, "step 'a' is inside an asyncio timeout"),
+    (gathered_in_timeout, "step 'a' is inside an asyncio timeout"),
+    (in_timed_wait, "step 'a' is inside an asyncio timeout"),
+    (lambda job: throw(SnoozeError(1)), "a SnoozeError outside a step"),
+    (lambda job: job.sleep("a", 1), "a workflow has no sleep(); use sleep_for()"),
+    (lambda job: job.wait_for_signal("a"), "a workflow has no wait_for_signal(); use receive_signal()"),
+]
+
+
+@pytest.mark.parametrize(("workflow", "message"), REFUSALS, ids=range(len(REFUSALS)))
+def test_a_refusal_fails_the_job_for_good_and_names_the_step_and_the_remedy(workflow, message):
+    assert message in refusal(workflow)
+
+
+def test_a_refusal_never_reaches_an_except_block():
+    def workflow(job):
+        try:
+            job.step("a", set)
+        except Exception:  # noqa: BLE001 - as a workflow that compensates
+            pytest.fail("it has compensated")
+
+    assert "step 'a' ran" in refusal(workflow)
+
+
+def test_a_name_is_free_for_each_kind_and_a_timeout_inside_a_step_is_allowed():
+    async def slow():
+        async with asyncio.timeout(5):
+            await asyncio.sleep(1)
+
+    async def later(job):
+        await job.astep("b", int)
+        await job.astep("c", int)
+
+    async def workflow(job):
+        await asyncio.gather(job.astep("a", slow), later(job))
+        await job.asleep_for("a", 1)
+        await job.acall_all("a", [])
+
+    world = simulate(workflow)
+    world.result()
+    assert {step["occurrence"] for step in world.journal.steps.values()} == {1}
+
+
+def test_a_result_that_cannot_be_restored_is_recorded_and_discarding_it_continues_the_job():
+    options = {}
+    calls = []
+
+    def notify():
+        calls.append(current_step().idempotency_key)
+        return httpx.Response(200, text=SECRET)
+
+    world = simulate(lambda job: [job.using(**options).step("notify", notify), job.step("done", int)])
+    assert [world.run(), world.run()] == ["terminal"] * 2 and SECRET not in json.dumps(world.requests)
+    options["result_type"] = None
+    assert (world.result(), len(calls)) == ([None, 0], 1)
+
+
+def test_later_code_does_not_get_nothing_for_a_discarded_result():
+    options = {"result_type": None}
+    world = simulate(lambda job: [job.using(**options).step("a", int), job.sleep_for("nap", 1)])
+    assert world.run() == "suspend"
+    options.clear()
+    assert world.run() == "terminal" and "result_type=None discarded" in str(world.execution.error)
+
+
+def test_a_frozen_time_is_restored():
+    def workflow(job):
+        with freeze_time("2024-03-01"):
+            return list(map(str, job.step("now", lambda: (datetime.now(UTC), date.today()))))
+
+    assert simulate(workflow).result() == ["2024-03-01 00:00:00+00:00", "2024-03-01"]
+
+
+def test_a_class_that_has_gone_is_a_departure_and_a_new_field_gets_its_default(monkeypatch):
+    world = simulate(lambda job: [repr(job.step("row", lambda: Row(1))), job.sleep_for("nap", 1)])
+    assert world.run() == "suspend"
+    monkeypatch.delattr(sys.modules[__name__], "Row")
+    assert world.run() == "depart" and "step 'row' needs the class test_workflows:Row" in str(world.execution.error)
+    newer = dataclasses.make_dataclass("Row", ["id", ("note", str, "new")])
+    monkeypatch.setattr(sys.modules[__name__], "Row", newer, raising=False)
+    assert world.result() == ["Row(id=1, note='new')", None]
+
+
+def catch(error, read, **options):
+    """Returns a run that reads a step's error after a sleep."""
+
+    def workflow(job):
+        try:
+            job.using(retries=0).step("call", throw, error)
+        except Exception as caught:  # noqa: BLE001 - any class
+            assert caught is not error
+            job.sleep_for("nap", 0)
+            return read(caught)
+
+    world = simulate(workflow, **options)
+    world.run()
+    assert SECRET not in json.dumps([world.requests, world.execution.settlement])
+    return world.execution.settlement.fields["output"]
+
+
+def http_error():
+    request = httpx.Request("POST", f"https://pay.example/?k={SECRET}", headers={"x": SECRET})
+    headers = {"Retry-After": "3", "Set-Cookie": SECRET}
+    response = httpx.Response(402, request=request, headers=headers, json={"code": "declined"})
+    error = httpx.HTTPStatusError("declined", request=request, response=response)
+    vars(error).update(challenge_token=SECRET, rows=[Row(id) for id in range(250)], large=["x" * 1000] * 1000, ids={1})
+    return error
+
+
+def test_a_caught_error_has_its_class_and_data():
+    def read(error):
+        response = error.response
+        assert type(error) is httpx.HTTPStatusError and response and error.request.method == "POST"
+        return [str(error), response.status_code, response.headers["retry-after"], response.json(), error.rows[-1].id]
+
+    assert catch(http_error(), read) == ["declined", 402, "3", {"code": "declined"}, 249]
+
+
+@pytest.mark.parametrize(
+    ("read", "part"),
+    [
+        (lambda error: f"{error.challenge_token}", "the credential challenge_token"),
+        (lambda error: json.dumps(error.challenge_token), "the credential challenge_token"),
+        (lambda error: error.response.headers["set-cookie"] == "", "the credential set-cookie"),
+        (lambda error: str(error.request.url), "the credential that the query of a URL may have"),
+        (lambda error: error.response.iter_lines(), "the attribute iter_lines of an instance of httpx2.Response"),
+        (lambda error: isinstance(error.response, httpx.Response), "an instance of httpx2.Response"),
+        (lambda error: len(error.large), "large, which is too large"),
+        (lambda error: 1 in error.ids, "a set, whose order differs between processes"),
+    ],
+)
+def test_using_a_part_of_an_error_that_was_not_stored_fails_the_job(read, part):
+    message = f"the error of step 'call' is stored without {part}; read that inside the step"
+    assert catch(http_error(), read)["message"] == message
+
+
+def test_groups_causes_and_validation_errors_are_restored():
+    invalid = pytest.raises(ValidationError, TypeAdapter(list[int]).validate_python, ["x"]).value
+    missing = FileNotFoundError(2, "missing", "a.txt")
+    missing.__cause__ = type("Hidden", (KeyError,), {})("password", SECRET)
+
+    def read(group):
+        assert "int_parsing" in "".join(traceback.format_exception(group))
+        first, second = group.exceptions
+        return [
+            first.errors()[0]["loc"],
+            type(second).__name__,
+            second.filename,
+            isinstance(second.__cause__, KeyError),
+        ]
+
+    assert catch(ExceptionGroup("both", [invalid, missing]), read) == [[0], "FileNotFoundError", "a.txt", True]
+
+
+def test_an_error_whose_name_leads_to_no_class_arrives_as_its_base_in_errors_or_fails_the_job():
+    error = type("NoSuchKey", (Declined,), {})("gone")
+    assert catch(error, lambda caught: [type(caught) is Declined, str(caught)], errors=Declined) == [True, "gone"]
+    message = catch(error, str)["message"]
+    assert "raised test_workflows.NoSuchKey, which cannot be restored; catch it inside the step" in message
+
+
+@pytest.mark.parametrize(
+    ("error", "options", "tries"),
+    [(Declined(), {}, 4), (TerminalError(), {}, 1), (Declined(), {"retry_on": KeyError}, 1)],
+)
+def test_a_step_retries_by_itself_and_its_final_failure_ends_the_job(error, options, tries):
+    world = simulate(lambda job: job.step("a", throw, error), **options)
+    assert world.run() == "terminal"
+    [step] = world.journal.steps.values()
+    assert (step["tries"], step["final"], step["order"]) == (tries, True, 0)
+
+
+def test_a_step_chooses_its_delay_and_snoozes_without_using_a_try():
+    errors = [RetryAfterError("busy", delay=50), SnoozeError(7), Declined()]
+    world = simulate(lambda job: job.using(retries=2, retry_delay=9).step("a", lambda: errors and throw(errors.pop())))
+    assert world.result() == []
+    delays = [step.get("retry_delay") for body in world.requests if body for step in body["steps"]]
+    assert delays == ["9.000s", "50.000s", None]
+
+
+@pytest.mark.parametrize(
+    ("wrap", "verb"),
+    [
+        (lambda error: ExceptionGroup("all", [KeyError(), error]), "terminal"),
+        (lambda error: setattr(own := KeyError(), "__cause__", error) or own, "terminal"),
+        (lambda error: RuntimeError(f"failed: {error}"), "fail"),
+    ],
+)
+def test_only_identity_passes_a_final_failure_on(wrap, verb):
+    def workflow(job):
+        try:
+            job.step("a", throw, Declined("no"))
+        except Declined as error:
+            raise wrap(error)
+
+    assert simulate(workflow).run() == verb
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize(
+    ("changed", "problem"),
+    [
+        ("xb", "stored step 'a', but this run reached step 'x' without"),
+        ("ba", "stored step 'a', but this run reached step 'b' without"),
+        ("abx", "stored sleep 'nap', but this run reached step 'x' without"),
+        ("a", "stored step 'b', but this run reached sleep 'nap' without"),
+        ("a.", "stored step 'b', but this run returned without"),
+        ("!", "stored step 'a', but this run raised KeyError without"),
+    ],
+)
+def test_a_run_that_departs_starts_nothing_and_the_old_code_finishes_the_job(changed, problem, is_async):
+    names = ["ab"]
+    effects = []
+
+    def plan(job):
+        for name in names[0]:
+            if name == ".":
+                return
+            yield ("step", name, effects.append, name) if name != "!" else throw(KeyError())
+        yield "sleep_for", "nap", 60
+
+    async def awaiting(job):
+        for method, *args in plan(job):
+            await getattr(job, f"a{method}")(*args)
+
+    world = simulate(awaiting if is_async else lambda job: [getattr(job, it[0])(*it[1:]) for it in plan(job)] and None)
+    assert world.run() == "suspend"
+    names.insert(0, changed)
+    assert world.run() == "depart" and problem in str(world.execution.error)
+    names.pop(0)
+    world.result()
+    assert (effects, world.job["retry_count"]) == (["a", "b"], 0)
+
+
+@pytest.mark.parametrize(("seconds", "verb"), [(9, "suspend"), (11, "depart")])
+def test_a_slow_branch_has_ten_seconds_to_ask_for_its_step(seconds, verb):
+    delay = [0]
+
+    async def slow(job):
+        await asyncio.sleep(delay[0])
+        await job.astep("slow", int)
+
+    async def workflow(job):
+        branch = asyncio.create_task(slow(job))
+        await job.asleep_for("nap", 600)
+        await branch
+
+    world = simulate(workflow)
+    assert world.run() == "suspend"
+    delay[0] = seconds
+    assert world.run() == verb
+
+
+def test_a_departure_is_found_before_complete():
+    completed = []
+
+    def workflow(job):
+        if world.journal.steps:
+            completed.append(job.complete(connection=object()))
+        job.sleep_for("nap", 1)
+
+    world = simulate(workflow)
+    assert [world.run(), world.run(), completed] == ["suspend", "depart", []]
+    assert "reached complete()" in str(world.execution.error)
+
+
+def test_the_steps_of_a_task_are_a_departure_whose_remedy_is_a_new_name():
+    world = simulate(lambda job: pytest.fail("it has run"))
+    world.write([{"kind": "run", "name": "a", "occurrence": 1, "order": 1}])
+    assert world.run() == "depart" and "under a new name" in str(world.execution.error)
+
+
+def test_a_signal_that_a_later_type_refuses_is_a_departure_once_it_was_received():
+    types = [None]
+    world = simulate(lambda job: [job.receive_signal("go", type=types[0]), job.sleep_for("nap", 1)])
+    world.signal("go", "text")
+    assert world.run() == "suspend"
+    types[0] = int
+    assert world.run() == "depart" and "an earlier run received the signal 'go'" in str(world.execution.error)
+
+
+@pytest.mark.parametrize("version", [0, 1.0, True, "2"])
+def test_a_version_is_a_positive_integer(version):
+    with pytest.raises(MillpondError, match="version is .*, expected an integer from 1"):
+        Millpond().workflow(version=version)(throw)
+
+
+@pytest.mark.parametrize("policy", ["short", "stately"])
+def test_a_policy_that_replaces_waiting_jobs_is_refused_wherever_it_is_set(policy):
+    first = Millpond()
+    first.declare_queue("q", policy=policy)
+    second = Millpond()
+    second.workflow(queue="q")(throw)
+    for declare in (lambda: first.workflow(queue="q")(throw), lambda: second.declare_queue("q", policy=policy)):
+        with pytest.raises(MillpondError, match=f"policy is '{policy}', expected another for the workflow"):
+            declare()
+    world = simulate(lambda job: pytest.fail("it has run"))
+    world.job["policy"] = policy
+    assert world.run() == "terminal"
+
+
+def test_a_task_has_version_1_and_no_workflow_context():
+    def task():
+        pytest.raises(RuntimeError, current_workflow)
+        return current_job().version
+
+    assert Simulation(task).result() == 1
+
+
+def test_a_test_job_replays_after_every_step_so_that_a_value_from_outside_shows():
+    app = Millpond()
+    errors = [Declined(), Declined()]
+    sent = []
+
+    @app.workflow(retry_delay=3600)
+    def sign_up():
+        job = current_workflow()
+        created = []
+        job.step("create", lambda: throw(errors.pop()) if errors else created.append("user"))
+        job.step("mail", lambda: sent.append(len(created)))
+        return job.step("stubbed", throw, Declined())
+
+    assert (TestJob(app, steps={"stubbed": (1,)}).run(sign_up.prepare()), sent) == ((1,), [0])
+
+    @app.workflow
+    async def stamp():
+        sent.append(None)
+        await current_workflow().astep(f"charge-{len(sent)}", int)
+
+    with pytest.raises(DepartureError, match="stored step 'charge-2'"):
+        TestJob(app).run(stamp.prepare())
+
+
+def test_an_inline_workflow_retries_its_steps_and_takes_manual_retries():
+    outages = {"ship": 3, "refund": 1}
+
+    def call(name):
+        outages[name] -= 1
+        return name if outages[name] < 0 else throw(Declined())
+
+    with Millpond(inline=True) as app:
+
+        @app.workflow(version=3, retry_limit=2, log_failures=False)
+        def order():
+            job = current_workflow()
+            with suppress(Declined):
+                return [job.step("ship", call, "ship"), job.version]
+            job.using(retries=0).step("refund", call, "refund")
+            raise TerminalError("refunded")
+
+        handle = order.enqueue()
+        assert handle.retry() and handle.get().output["message"] == "refunded"
+        with pytest.raises(
+            MillpondError, match="steps is 'refund', expected the name of a step, call or wait that has"
+        ):
+            handle.retry(steps=["refund"])
+        assert handle.retry(steps=["ship"]) and handle.result(0) == ["ship", 3]
+        assert [step.optional for step in handle.steps()] == [False, True]
