@@ -182,8 +182,10 @@ class WorkflowWorld(World):
         return site
 
     def check_alone(self, site):
-        self.oracle.expect(not self.running, f"the failure of {site} has arrived beside {self.running}")
         entries = {each["name"]: each for each in self.journal.steps.values()}
+        # A retry that names a step leaves the later outcomes in their stored order.
+        is_alone = not self.running or entries[site].get("optional")
+        self.oracle.expect(is_alone, f"the failure of {site} has arrived beside {self.running}")
         if entries[site]["order"] == 0:
             # A step that reacts to one failure waits for those beside it.
             earlier = [each for each, count in self.open_steps.items() if count <= self.open_steps[site]]

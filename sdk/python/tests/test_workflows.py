@@ -276,6 +276,25 @@ def test_a_step_retries_by_itself_and_its_final_failure_ends_the_job(error, opti
     assert (step["tries"], step["final"], step["order"]) == (tries, True, 0)
 
 
+def test_a_replay_holds_the_failure_of_a_step_that_reacted_to_one_of_several():
+    errors = [Declined()]
+    seen = []
+
+    async def branch(job, name, retries, fallback):
+        with suppress(Declined):
+            await job.using(retries=0).astep(name, throw, Declined())
+        with suppress(Declined):
+            await job.using(retries=retries, retry_delay=60).astep(f"{name}-fallback", fallback)
+        seen.append(name)
+
+    async def workflow(job):
+        failing = branch(job, "a", 0, lambda: throw(Declined()))
+        await asyncio.gather(failing, branch(job, "b", 1, lambda: errors and throw(errors.pop())))
+
+    simulate(workflow).result()
+    assert seen == ["b", "a"]
+
+
 def test_a_step_chooses_its_delay_and_snoozes_without_using_a_try():
     errors = [RetryAfterError("busy", delay=50), SnoozeError(7), Declined()]
     world = simulate(lambda job: job.using(retries=2, retry_delay=9).step("a", lambda: errors and throw(errors.pop())))

@@ -85,8 +85,8 @@ class Lane:
         self._gate.check_open()
         yield from Lane.deliver(self, call)
 
-    def place_failures(self) -> list[Call]:
-        """Orders the other calls in `deliver_alone`, so that they are delivered before anything new starts."""
+    def place_failures(self, delivered: Call) -> list[Call]:
+        """Orders the failures that were held beside this one, so that they are delivered before anything new starts."""
         return []
 
     def deliver_cancellation(self, call: Call) -> Operation[None]:
@@ -120,6 +120,8 @@ class LoopLane(Lane):
         self._starting: list[Call] = []
         self._failed: dict[Call, None] = {}
         """The steps whose failures wait for the others, in the order in which they failed."""
+        self._group_position = 0
+        """That of the latest call, when the first of the failures that were last held together was delivered."""
         self._arrived: set[Call] = set()
         """The ended sleeps and waits that have no order yet."""
         self._placed: set[Call] = set()
@@ -207,8 +209,11 @@ class LoopLane(Lane):
         yield from super().deliver_alone(call)
         self._note_order(call)
 
-    def place_failures(self) -> list[Call]:
-        calls = [call for call in self._failed if call.order is None]
+    def place_failures(self, delivered: Call) -> list[Call]:
+        if delivered.position > self._group_position:
+            self._group_position = self._journal.position
+        # In a replay, a step that reacts to one failure of the group can have failed before the next is delivered.
+        calls = [call for call in self._failed if call.order is None and call.position <= self._group_position]
         for call in calls:
             self._journal.place(call)
             self.hold(call)

@@ -203,7 +203,7 @@ class _Step:
 
     def _record_receipts(self) -> None:
         """Includes the failures beside this one. A manual retry would otherwise run them after their compensation."""
-        for call in (self._call, *self._lane.place_failures()):
+        for call in (self._call, *self._lane.place_failures(self._call)):
             if not call.entry["order"]:
                 receipt = Write(call, {"number": call.entry["number"], "order": call.order}, has_replay=False)
                 # Even a call that is already open stores it before it starts.

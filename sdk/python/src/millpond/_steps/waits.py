@@ -93,7 +93,7 @@ async def race(steps: Steps, contestants: Mapping[K, Awaitable[T]]) -> tuple[K, 
         for task in own:
             task.cancel()
         await asyncio.gather(*own, return_exceptions=True)
-        if steps.gate.is_suspended:
+        if steps.gate.is_suspended or steps.attempt.rules.is_workflow:
             steps.gate.check_verdict()
     return winner, tasks[winner].result()
 
