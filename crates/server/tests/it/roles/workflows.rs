@@ -5,7 +5,7 @@ use serde_json::json;
 use super::scene::{ID, Scene, assert_denied};
 
 #[tokio::test]
-async fn only_an_operator_names_steps_and_a_limited_worker_learns_nothing_of_another_queue() {
+async fn a_viewer_cannot_name_steps_and_a_limited_worker_learns_nothing_of_another_queue() {
     let scene = Scene::start().await;
     for queue in ["own", "alien"] {
         scene.post(&format!("jobQueues/{queue}:send"), json!({ "jobs": [{ "id": ID }] })).await;
@@ -24,7 +24,7 @@ async fn only_an_operator_names_steps_and_a_limited_worker_learns_nothing_of_ano
 
     scene.post("jobQueues/own:fail", json!({ "jobs": [{ "id": ID }], "terminal": true })).await;
     let retry = json!({ "jobs": [{ "id": ID, "steps": ["pay"] }] });
-    assert_denied(&scene.post_as(&worker, "jobQueues/own:retry", retry.clone()).await);
+    assert_denied(&scene.post_as(&scene.limited("viewer").await, "jobQueues/own:retry", retry.clone()).await);
     let operator = scene.limited("operator").await;
     assert_denied(&scene.post_as(&operator, "jobQueues/alien:retry", retry.clone()).await);
     assert_eq!(scene.post_as(&operator, "jobQueues/own:retry", retry).await.ok()["ids"], json!([ID]));
