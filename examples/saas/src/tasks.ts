@@ -58,7 +58,7 @@ export const escalateRefund = app.task('escalate-refund', { schema: Refund }, ({
 })
 
 // The wait and the call hold no worker and survive a restart. The handler then runs from the top, and skips the stored step.
-export const refund = app.task('refund', { schema: Refund, onFailure: escalateRefund }, async ({ tenantId, cents }, job) => {
+export const refund = app.workflow('refund', { schema: Refund, onFailure: escalateRefund }, async ({ tenantId, cents }, job) => {
   await job.step('ask', () => console.log(`to finance: Approve refund ${job.id} of ${cents} cents?`))
   const decision = await job.receiveSignal('approval', { schema: Decision, timeoutMs: 3 * DAY_MS }).catch((error) => {
     if (!(error instanceof SignalTimeoutError)) throw error
@@ -87,7 +87,7 @@ export const summarizeImport = app.task('summarize-import', { schema: ForTenant 
 })
 
 // Streams its text word by word, as a language model would. A retry replaces only the sentence of the step that failed.
-export const writeStatement = app.task('write-statement', { schema: ForTenant, retryDelayMs: 200 }, async ({ tenantId }, job) => {
+export const writeStatement = app.workflow('write-statement', { schema: ForTenant, retryDelayMs: 200 }, async ({ tenantId }, job) => {
   async function write(text: string) {
     for (const word of text.split(' ')) job.emit(await sleep(WORD_MS, `${word} `))
   }

@@ -80,9 +80,21 @@ follow('retry-with-backoff')
 follow('report-progress')
 follow('run-a-flow')
 follow('run-a-batch')
-follow('run-steps')
 follow('call-other-tasks')
 follow('serve-many-tenants')
+
+test('run-steps', { timeout }, async (t) => {
+  const page = read('run-steps')
+  const workflow = t.mock.method(Millpond.prototype, 'workflow')
+  await runProgram(t, page)
+  await runCommands(page)
+  // The page only declares these.
+  const declared = Object.fromEntries(workflow.mock.calls.map(({ result }) => [result.name, result]))
+  await declared['mail-all'].run(['ada', 'bo', 'ada'])
+  assert.equal(typeof (await declared.stamp.run()), 'number')
+  await declared.remind.run('ada')
+  assert.equal(await declared['sign-up'].run('ada'), 'tips for ada')
+})
 
 test('follow-a-job', { timeout }, async (t) => {
   const { app, sendEvents } = await runProgram(t, read('follow-a-job'))
