@@ -57,7 +57,7 @@ test("a workflow's job shows its version, warnings, refused signals and departur
   await env.api(`jobQueues/book/jobs/${id}:signal`, { name: 'approval', data: 'maybe' })
   await write({ number: 0, refuse_signal: 1 })
   await env.api('jobQueues/book:fail', { jobs: [{ id, lease_generation, departed: true, report: { warnings: ['Take <b>care</b>'] } }] })
-  const page = await open(t, server, env.at(`/ui/queues/book/jobs/${id}`))
+  const page = await openLive(t, server, env.at(`/ui/queues/book/jobs/${id}`))
   for (const text of ['book, version 2', 'Take <b>care</b>', 'has refused a signal: approval', 'have not repeated its stored steps']) await shows(page, text)
   assert.ok((await outline(page)).some(row => row.endsWith('approval Not received Refused')))
 })
