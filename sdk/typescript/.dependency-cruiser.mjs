@@ -19,20 +19,17 @@ const ROWS = [
   'app|convex',
   'import'
 ]
-const INFERRED = '^src/worker/steps/inferred/'
 const within = (rows) => `^src/(${rows.join('|')})/`
 
 export default {
   forbidden: [
     { name: 'no-circle', from: {}, to: { circular: true } },
     { name: 'unlisted-folder', from: {}, to: { path: '^src/.+/', pathNot: within(ROWS) } },
-    // The step runner reaches its guesses only through `StepRules`, and one module chooses the implementation.
-    {
-      name: 'inferred-rules',
-      from: { pathNot: [INFERRED, '^src/worker/steps/handler-steps\\.ts$'] },
-      to: { path: INFERRED }
-    },
-    { name: 'inferred-parts', from: { pathNot: INFERRED }, to: { path: INFERRED, pathNot: `${INFERRED}rules\\.ts$` } },
+    // The step runner reaches each set of rules only through `StepRules`, and one module chooses between them.
+    ...['^src/worker/steps/inferred/', '^src/worker/steps/strict/'].flatMap((rules) => [
+      { name: 'step-rules', from: { pathNot: [rules, '^src/worker/steps/handler-steps\\.ts$'] }, to: { path: rules } },
+      { name: 'step-rule-parts', from: { pathNot: rules }, to: { path: rules, pathNot: `${rules}rules\\.ts$` } }
+    ]),
     ...ROWS.map((row, index) => ({
       name: 'folder-order',
       from: { path: within([row]) },

@@ -19,14 +19,16 @@ import { Queue } from './queues/queue.js'
 import type { AttemptEvents, Listener } from './send/events.js'
 import { MessageBatcher } from './send/message-batching.js'
 import type { Middleware } from './send/middleware.js'
-import type { Cost, UncheckedInput } from './tasks/cost.js'
+import type { UncheckedInput } from './tasks/cost.js'
 import { JobHandle } from './tasks/handle.js'
 import type { Limit } from './tasks/limit.js'
-import type { FailureTask, TaskOptions } from './tasks/options.js'
+import { optionsAndHandler, type WithoutSchema, type WithSchema } from './tasks/declaring.js'
+import type { TaskOptions } from './tasks/options.js'
 import { enqueueAll, FlowBuilder, type JobHandles } from './tasks/prepared.js'
 import { Registry } from './tasks/registry.js'
 import type { PreparedJob, Task, TaskHandler } from './tasks/task.js'
 import { TaskWorkers, type WorkOptions } from './tasks/workers.js'
+import type { WorkflowHandler, WorkflowOptions } from './tasks/workflow.js'
 import type { InTransaction } from './transactions/index.js'
 import { segment } from './wire/paths.js'
 import type { ArrivesAsJson, InputOf, OutputOf, StandardSchema } from './wire/schema.js'
@@ -110,12 +112,7 @@ export class Millpond {
   ): Task<Input, Output>
   task<Schema extends StandardSchema, Output = unknown, Signals extends SignalSchemas = SignalSchemas>(
     name: string,
-    options: {
-      schema: Schema
-      signals?: Signals
-      onFailure?: FailureTask<InputOf<Schema>>
-      cost?: Cost<OutputOf<Schema>>
-    } & Omit<TaskOptions<InputOf<Schema>>, 'schema' | 'signals' | 'onFailure' | 'cost'>,
+    options: WithSchema<TaskOptions<InputOf<Schema>>, Schema, Signals>,
     handler?: TaskHandler<OutputOf<Schema>, Output, Signals>
   ): Task<InputOf<Schema>, Output, Signals>
   task<
@@ -126,21 +123,38 @@ export class Millpond {
     CostInput = [Input] extends [void] ? UncheckedInput : Input
   >(
     name: string,
-    options?: Omit<TaskOptions, 'signals' | 'onFailure' | 'cost'> & {
-      schema?: undefined
-      signals?: Signals
-      // `Input` is `void` until the compiler has reached a handler whose `job` has no annotation.
-      onFailure?: FailureTask<[Input] extends [void] ? never : Input>
-      cost?: Cost<[CostInput][CostInput extends unknown ? 0 : never]>
-    },
+    options?: WithoutSchema<TaskOptions, Input, Signals, CostInput>,
     handler?: TaskHandler<Input, Output, Signals> & ArrivesAsJson<Input>
   ): Task<Input, Output, Signals>
   task(name: string, second: unknown = {}, third?: unknown): unknown {
-    if (typeof second === 'function' && third !== undefined) {
-      throw invalidField('options', second, 'an object, before the handler')
-    }
-    const [options, handler] = typeof second === 'function' ? [{}, second] : [second, third]
-    return this.registry.declare(name, options as TaskOptions, handler as TaskHandler<unknown, unknown> | undefined)
+    return this.registry.declare(name, ...optionsAndHandler<TaskOptions>(second, third))
+  }
+
+  /**
+   * Declares a task whose handler has steps, sleeps, waits or calls. Each step retries by itself, and a run that departs
+   * from the stored steps starts nothing new. It takes all the options of a task.
+   */
+  workflow<Input = void, Output = unknown>(
+    name: string,
+    handler: WorkflowHandler<Input, Output> & ArrivesAsJson<Input>
+  ): Task<Input, Output>
+  workflow<Schema extends StandardSchema, Output = unknown, Signals extends SignalSchemas = SignalSchemas>(
+    name: string,
+    options: WithSchema<WorkflowOptions<InputOf<Schema>>, Schema, Signals>,
+    handler?: WorkflowHandler<OutputOf<Schema>, Output, Signals>
+  ): Task<InputOf<Schema>, Output, Signals>
+  workflow<
+    Input = void,
+    Output = unknown,
+    Signals extends SignalSchemas = SignalSchemas,
+    CostInput = [Input] extends [void] ? UncheckedInput : Input
+  >(
+    name: string,
+    options?: WithoutSchema<WorkflowOptions, Input, Signals, CostInput>,
+    handler?: WorkflowHandler<Input, Output, Signals> & ArrivesAsJson<Input>
+  ): Task<Input, Output, Signals>
+  workflow(name: string, second: unknown = {}, third?: unknown): unknown {
+    return this.registry.declareWorkflow(name, ...optionsAndHandler<WorkflowOptions>(second, third))
   }
 
   /**

@@ -47,7 +47,7 @@ test('a result that JSON empties can be ignored, but reading what it lost fails 
   const cases = [
     [new Response(), (result) => result.ok, /result\.ok was read, but the JSON of Response/],
     [{ files: [new Blob([])] }, (result) => result.files[0].text(), /result\.files\.0\.text .* Blob/],
-    [new ArrayBuffer(1), (result) => result.byteLength, /byteLength .* ArrayBuffer/],
+    [new ArrayBuffer(2 ** 20), (result) => result.byteLength, /byteLength .* ArrayBuffer/],
     [new RangeError('lost'), (result) => result.message, /message .* RangeError/]
   ]
   for (const [value, read, message] of cases) {

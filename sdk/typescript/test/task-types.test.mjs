@@ -26,6 +26,22 @@ const SOURCE = `import { Millpond, type JobHandle } from 'millpond'
     is<Date>()((await job.waitForSignal('c', { schema, timeoutMs: 1 })).at)
     is<number>()(await job.waitForSignal<number>('d'))
   }).run(undefined, { signals: { d: 1 } })
+  const order = app.workflow('order', { schema, version: 2, errors: { Zod: z.ZodError } }, async ({ at }, job) => {
+    const row = { at, id: 1n, tags: new Set([at]), url: new URL('a://b'), bytes: new Uint8Array(), save() {} }
+    const restored = await job.step('a', async () => row, { retryDelayMs: 1 })
+    const kept: { at: Date; id: bigint; tags: Set<Date>; url: string; bytes: Uint8Array } = restored
+    // @ts-expect-error
+    restored.save()
+    is<number>()(await (await job.step('b', () => count.enqueue({ n: job.version }))).result())
+    is<void>()(await job.step('c', () => new Response(), { discardResult: true }))
+    // @ts-expect-error
+    await job.sleep('d', 1)
+    return job.call('e', count.prepare({ n: 1 }))
+  })
+  order.enqueue({ to: '', at: '' }).then(async (handle) => (await handle.retry({ steps: ['a'] })) && is<number>()(await handle.result()))
+  app.workflow('plain', (input: { n: number }, job) => job.step('a', () => input.n)).run({ n: 1 }, { version: 1 })
+  // @ts-expect-error
+  app.workflow('listed', { errors: [Error] }, () => {})
   const signalled = app.task('signalled', { schema, signals: { paid: schema } }, async (_, job) => {
     is<Date>()((await job.receiveSignal('paid')).at)
     // @ts-expect-error

@@ -124,14 +124,19 @@ export function isError(value: unknown): value is Error {
 
 /** Copies through JSON, because the result of an error's own `toJSON` can hold objects of any class. */
 export function redact(value: unknown, { keepsCursors = false } = {}): unknown {
-  const patterns = keepsCursors ? SECRET_TEXTS_EXCEPT_CURSORS : SECRET_TEXTS
   const text = JSON.stringify(value, function (this: unknown, name, item: unknown) {
     // Raw headers are a list in which each value follows its name.
-    const label: unknown = Array.isArray(this) ? this[Number(name) - 1] : name
-    const isSecret = typeof label === 'string' && /^[\w-]{1,64}$/.test(label) && SECRET_NAME.test(label)
-    if (isSecret && keepsCursors && CURSOR_NAME.test(label)) return item
-    if (isSecret && item && typeof item !== 'boolean') return REDACTED
-    return typeof item === 'string' ? redactMatches(item, patterns) : item
+    return redactField(Array.isArray(this) ? this[Number(name) - 1] : name, item, keepsCursors)
   })
   return JSON.parse(text)
+}
+
+/** Returns a field's value, unless its name or its text shows a credential. It does not look inside objects. */
+export function redactField(label: unknown, item: unknown, keepsCursors: boolean): unknown {
+  const isSecret = typeof label === 'string' && /^[\w-]{1,64}$/.test(label) && SECRET_NAME.test(label)
+  if (isSecret && keepsCursors && CURSOR_NAME.test(label)) return item
+  if (isSecret && item && typeof item !== 'boolean') return REDACTED
+  return typeof item === 'string'
+    ? redactMatches(item, keepsCursors ? SECRET_TEXTS_EXCEPT_CURSORS : SECRET_TEXTS)
+    : item
 }

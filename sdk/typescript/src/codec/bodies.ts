@@ -3,8 +3,19 @@
 import { isObject, messageOf, MillpondError } from '../base/errors.js'
 import { seal, throwIfEncoded, type Codec } from './envelope.js'
 
-/** The fields that hold a value. The last four are the parts of a step's `replay` that can be derived from one. */
-const VALUES = new Set(['data', 'output', 'result', 'progress', 'parsed', 'lost', 'thrown', 'digests'])
+/** The fields that hold a value. The last six are the parts of a step's `replay` that can be derived from one. */
+const VALUES = new Set([
+  'data',
+  'output',
+  'result',
+  'progress',
+  'parsed',
+  'lost',
+  'buffers',
+  'shape',
+  'thrown',
+  'digests'
+])
 /** The fields that lead to values. Others, such as `annotations`, can have keys that the application chose. */
 const CONTAINERS = new Set([
   ...['job', 'jobs', 'final_job', 'source', 'schedules', 'complete', 'report', 'chunks', 'event', 'events', 'messages'],

@@ -25,6 +25,7 @@ export type Feature =
   | 'stopping'
   | 'timed_out'
   | 'trace_context'
+  | 'warnings'
 
 export class Server {
   /** When the latest request that succeeded was sent. */

@@ -5,7 +5,7 @@ import { CodecError, decodingError } from '../codec/envelope.js'
 import type { RunningAttempt } from '../send/middleware.js'
 import { failureOf } from '../wire/failure.js'
 import type { Steps, Waits } from '../wire/step-types.js'
-import type { ActiveJob, JobFailure } from '../wire/types.js'
+import type { ActiveJob, JobFailure, WorkflowVersion } from '../wire/types.js'
 import { announcer } from '../worker/announcer.js'
 import { type Attempt, type WorkerKind } from '../worker/attempt.js'
 import { completeWithHandler, type CompleteOptions } from '../worker/completion.js'
@@ -143,7 +143,8 @@ export function jobKind<Data>(
   const run: WorkerKind<ActiveJob>['run'] = async (leases, attempt) => {
     const lease = leases[0] as Lease<ActiveJob<Data>>
     const { job } = lease
-    const openJournal = () => new LeaseJournal(session, attempt, (journal) => new CallRequests(session, lease, journal))
+    const openJournal = (workflow?: WorkflowVersion) =>
+      new LeaseJournal(session, attempt, (journal) => new CallRequests(session, lease, journal), workflow)
     let steps: HandlerSteps
     try {
       const undecoded = decodingErrorOf(job)
@@ -175,7 +176,8 @@ export function jobKind<Data>(
       failure: failureOf(job),
       complete: (options) => {
         steps.noteActivity('complete')
-        return completeWithHandler(session, attempt, lease, options)
+        const complete = () => completeWithHandler(session, attempt, lease, options)
+        return steps.untilAllAsked()?.then(complete) ?? complete()
       }
     })
     const handle = () => steps.run(() => handler(job, context, steps))

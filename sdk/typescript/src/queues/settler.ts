@@ -14,7 +14,14 @@ import type { Session } from '../worker/session.js'
 
 type SettleVerb = 'complete' | 'fail' | 'touch' | 'cancel' | 'resume' | 'retry' | 'delete' | 'release'
 export type Targets = T.JobTarget | readonly T.JobTarget[]
-type Target = { id: string; leaseGeneration?: string; abort?: true; discardSteps?: true; nullOutput?: true }
+type Target = {
+  id: string
+  leaseGeneration?: string
+  abort?: true
+  discardSteps?: true
+  steps?: readonly string[]
+  nullOutput?: true
+}
 
 export class Settler {
   readonly #session: Session

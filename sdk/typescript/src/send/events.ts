@@ -16,8 +16,10 @@ export interface FailureEvent {
   readonly job: ActiveJob
   /** What the handler threw, or a `MillpondError` such as `handler_timeout`. */
   readonly error: unknown
-  /** How long the handler ran. */
+  /** How long the handler or the step ran. */
   readonly durationMs: number
+  /** Set if only this step of a workflow is retried. */
+  readonly step?: string
 }
 
 /**
@@ -27,7 +29,7 @@ export interface FailureEvent {
  */
 export interface AttemptEvents {
   completed: CompletedEvent
-  /** The attempt failed, and the job will run again. */
+  /** The attempt or a workflow's step failed, and will run again. */
   retried: FailureEvent
   /** The attempt failed, and was the job's last. */
   failed: FailureEvent

@@ -33,9 +33,9 @@ export function ofGeneratedId(outcome: SendOutcome): SendOutcome {
 }
 
 /** Returns what a retry or a resume adds to each job of its request. */
-export function requeueFields(options: RetryOptions): { discardSteps: true } | undefined {
-  refuseUnknown(options, ['discardSteps'])
-  const { discardSteps = false } = options
+export function requeueFields(options: RetryOptions): { discardSteps?: true; steps?: readonly string[] } | undefined {
+  refuseUnknown(options, ['discardSteps', 'steps'])
+  const { discardSteps = false, steps } = options
   checkBoolean('discardSteps', discardSteps)
-  return discardSteps ? { discardSteps } : undefined
+  return discardSteps || steps !== undefined ? { discardSteps: discardSteps || undefined, steps } : undefined
 }

@@ -50,7 +50,7 @@ export function taskKind(
 
 function classified(settlement: Settlement, { mayRetry, isOutage }: FailureSettings): Settlement {
   const { verb, reason, stepFailure, outage } = settlement
-  if (verb !== 'fail') return settlement
+  if (verb !== 'fail' || settlement.hasDeparted) return settlement
   if (!stepFailure?.isRefusedRepeat && mayRetry?.(reason) === false) return { ...settlement, verb: 'terminal' }
   return { ...settlement, outage: outage ?? isOutage?.(reason) }
 }

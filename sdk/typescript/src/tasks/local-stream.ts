@@ -16,14 +16,20 @@ export class LocalStream implements StepStream {
     this.#steps[this.#values.length] = step
     this.#values.push(JSON.parse(json))
   })
+  /** The greatest `after` of a chunk outside steps, in all runs and in those that have ended. */
+  #lastAfter = -1
+  #keptAfter = -1
 
   constructor(task: string, values: unknown[]) {
     this.#task = task
     this.#values = values
   }
 
-  emit(value: unknown, origin: Origin): void {
-    if (value === undefined) return
+  /** Without an origin, an earlier run has emitted the chunk. */
+  emit(value: unknown, origin: Origin | undefined): void {
+    if (value === undefined || !origin) return
+    if (origin.after !== undefined && origin.after <= this.#keptAfter) return
+    this.#lastAfter = origin.after ?? this.#lastAfter
     const json = chunkJson(value)
     if (json === undefined) process.emitWarning(`task ${this.#task}: ${BYTES_IN_CHUNK}`)
     else this.#joiner.write(value, json, origin)
@@ -40,6 +46,10 @@ export class LocalStream implements StepStream {
       this.#steps.splice(index, 1)
       this.#values.splice(index, 1)
     }
+  }
+
+  endRun(): void {
+    this.#keptAfter = this.#lastAfter
   }
 
   end(): void {

@@ -5,8 +5,8 @@ import { checkBoolean, checkInteger, invalidField, refuseUnknown } from '../base
 import type { StandardSchema } from '../wire/schema.js'
 import type { SignalSchemas } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
-import { classesOf } from '../worker/steps/checks.js'
-import type { ErrorClass } from '../worker/steps/types.js'
+import { classesByKey, classesOf } from '../worker/steps/checks.js'
+import type { ErrorClass, ErrorClasses } from '../worker/steps/types.js'
 import { CONCURRENCY_MAX, type WorkerOptions } from '../worker/worker.js'
 import type { CostOptions } from './cost.js'
 import type { FailureSettings } from './kind.js'
@@ -19,7 +19,8 @@ const INTERVAL_MAX_MS = 1e12
 
 const WORKER = ['concurrency', 'timeoutMs', 'groupLimit', 'minPriority', 'maxPriority', 'ignoreGroups']
 const OWN = ['errors', 'schedule', 'logFailures', 'retryOn', 'noRetryOn', 'outageOn']
-const OPTIONS = [...SENDER_OPTIONS, ...OWN, ...WORKER]
+/** @internal */
+export const TASK_OPTIONS = [...SENDER_OPTIONS, ...OWN, ...WORKER]
 const SCHEDULE = ['expression', 'intervalMs', 'timeZone', 'input', 'missed']
 
 export interface TaskSchedule<Input = unknown> extends Pick<T.ScheduleOptions<Input>, 'timeZone' | 'missed'> {
@@ -63,8 +64,11 @@ export interface TaskOptions<Input = unknown>
   schema?: StandardSchema
   /** The schema of each signal. The task's handles and waits check the data, and refuse other names. Default: any. */
   signals?: SignalSchemas
-  /** The classes that a step's stored error keeps, beside the standard ones and those of the task's other options. */
-  errors?: ErrorClass | readonly ErrorClass[]
+  /**
+   * The classes that a step's stored error keeps, beside the standard ones and those of the task's other options. An
+   * object stores them by key, which survives a minifier. The others are stored by name.
+   */
+  errors?: ErrorClass | readonly ErrorClass[] | Readonly<Record<string, ErrorClass>>
   /** A cron expression, an RRULE or an interval, on which the server sends jobs once `work` has run. Default: none. */
   schedule?: string | TaskSchedule<Input> | TaskInterval<Input>
   /** The task that runs with the same input and `job.failure` when a job fails for good, is cancelled or expires. Default: none. */
@@ -107,13 +111,14 @@ export interface TaskOptions<Input = unknown>
 /** A task's options by their use. */
 export interface Settings extends SendSettings, FailureSettings {
   errors: ErrorClass[]
+  errorsByKey: ErrorClasses | undefined
   schedule: TaskSchedule | undefined
   worker: WorkerOptions
 }
 
 /** Checks what can be checked without the server. */
 export function settingsOf(options: TaskOptions): Settings {
-  refuseUnknown(options, OPTIONS)
+  refuseUnknown(options, TASK_OPTIONS)
   const {
     errors,
     schedule,
@@ -129,9 +134,12 @@ export function settingsOf(options: TaskOptions): Settings {
   if (rest.timeoutMs !== undefined) checkInteger('timeoutMs', rest.timeoutMs, 1, TIMER_MAX_MS)
   if (outageOn !== undefined && !rest.circuitBreaker)
     throw invalidField('circuitBreaker', rest.circuitBreaker, 'true or its settings, because the task has outageOn')
+  const errorsByKey = classesByKey(errors)
+  const listed = errorsByKey ? [...errorsByKey.values()] : errors
   return {
     ...sendSettingsOf(rest),
-    errors: Object.entries({ errors, retryOn, noRetryOn, outageOn }).flatMap(
+    errorsByKey,
+    errors: Object.entries({ errors: listed, retryOn, noRetryOn, outageOn }).flatMap(
       ([field, given]) => classesOf(field, given) ?? []
     ),
     schedule: schedule === undefined ? undefined : scheduleOf(schedule),

@@ -1,15 +1,17 @@
 /** The tasks of one client, with their sends in flight and their running workers. */
 
 import { endOfTick } from '../base/clock.js'
-import { invalidField, MillpondError } from '../base/errors.js'
+import { invalidField, MillpondError, refuseUnknown } from '../base/errors.js'
 import type { LimitOptions } from '../wire/types.js'
 import type { Session } from '../worker/session.js'
 import type { Worker } from '../worker/worker.js'
 import type { Limit } from './limit.js'
-import type { TaskOptions } from './options.js'
+import { TASK_OPTIONS, type TaskOptions } from './options.js'
 import { LoneKeys } from './lone-keys.js'
 import { TaskQueues } from './queues.js'
+import { pick } from './sending.js'
 import { Task, type TaskHandler } from './task.js'
+import { versionOf, type WorkflowOptions } from './workflow.js'
 
 export class Registry {
   readonly session: Session
@@ -40,8 +42,8 @@ export class Registry {
   }
 
   /** A name that returns in a later tick is a reloaded module, as in a development server. In one tick, it is a clash. */
-  declare(name: string, options: TaskOptions, handler?: TaskHandler<unknown, unknown>): Task<never> {
-    const task = new Task<never>(this, name, options, handler)
+  declare(name: string, options: TaskOptions, handler?: TaskHandler<unknown, unknown>, version?: number): Task<never> {
+    const task = new Task<never>(this, name, options, handler, version)
     if (this.#declaredInThisTick.has(`task ${name}`)) throw invalidField('name', name, 'a name that no other task has')
     const existing = this.tasks.get(name)
     if (handler && !existing?.hasHandler && [...this.running].some(({ coversAll }) => coversAll)) {
@@ -52,6 +54,11 @@ export class Registry {
     if (existing) existing.replaceWith(task)
     else this.tasks.set(name, task)
     return existing ?? task
+  }
+
+  declareWorkflow(name: string, options: WorkflowOptions, handler?: TaskHandler<unknown, unknown>): Task<never> {
+    refuseUnknown(options, [...TASK_OPTIONS, 'version'])
+    return this.declare(name, pick(options, TASK_OPTIONS), handler, versionOf(options))
   }
 
   /** As for a task, a later tick replaces the declaration. Modules that agree can each declare the limit. */

@@ -4,7 +4,7 @@ import { warn } from '../base/connect-options.js'
 import { hasCode, MillpondError } from '../base/errors.js'
 import { call } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
-import { rethrowUnsupported } from '../http/server.js'
+import { isUnknownField, rethrowUnsupported } from '../http/server.js'
 import type * as T from '../wire/types.js'
 import { Limit } from './limit.js'
 import { createQueue } from './older-server.js'
@@ -16,6 +16,17 @@ const NO_ROUTE = [403, 404, 405]
 
 type Mode = 'ensure' | 'apply' | 'renew'
 
+interface Declaration {
+  workerId: string | undefined
+  mode: Mode
+  queues: { queue: string }[]
+  limits: object[] | undefined
+}
+
+interface Declared {
+  results: { queue: string; warnings: string[] }[]
+}
+
 /** Returns the queues that receive copies of jobs with these options. */
 export function linkedQueues({ deadLetter, onComplete, onFailure }: T.JobOptions): string[] {
   return deadLetter || onComplete || onFailure
@@ -26,6 +37,8 @@ export function linkedQueues({ deadLetter, onComplete, onFailure }: T.JobOptions
 export class SenderQueues {
   /** The limits that the client has declared, by name. */
   readonly limits = new Map<string, Limit>()
+  /** Whether the server has accepted the latest declaration of workflows. */
+  acceptsWorkflows = false
   readonly #connection: Connection
   readonly #settingsOf: (name: string) => SendSettings | undefined
   /** The queues that are being created, and with `true` those that are assumed to exist. */
@@ -108,10 +121,9 @@ export class SenderQueues {
         options: { ...this.optionsOf(queue), priority: this.#settingsOf(queue)?.job.priority }
       }))
       const limits = this.#declarationsOf(queues.flatMap(({ options }) => options.limit ?? []))
-      const request = { body: { workerId, mode, queues, limits }, idempotent: true, untraced: true, signal }
-      let declared: { results: { queue: string; warnings: string[] }[] }
+      let declared: Declared
       try {
-        declared = await call(connection, 'POST', '/jobs:declare', request)
+        declared = await this.#post({ workerId, mode, queues, limits }, signal)
       } catch (error) {
         const isRefused = error instanceof MillpondError && NO_ROUTE.includes(error.status ?? 0)
         if (isRefused && !hasCode(error, 'credential_scope')) return false
@@ -123,6 +135,27 @@ export class SenderQueues {
       }
     }
     return true
+  }
+
+  /** A worker also names its workflows, so that the server can refuse one that still has the jobs of a task. */
+  async #post(body: Declaration, signal: AbortSignal | undefined): Promise<Declared> {
+    const post = (queues: object[]) => {
+      const request = { body: { ...body, queues }, idempotent: true, untraced: true, signal }
+      return call<Declared>(this.#connection, 'POST', '/jobs:declare', request)
+    }
+    const isWorkflow = ({ queue }: { queue: string }) => this.#settingsOf(queue)?.version !== undefined
+    if (body.mode === 'ensure' || !body.queues.some(isWorkflow)) return post(body.queues)
+    try {
+      const declared = await post(
+        body.queues.map((each) => (isWorkflow(each) ? { ...each, workflows: [each.queue] } : each))
+      )
+      this.acceptsWorkflows = true
+      return declared
+    } catch (error) {
+      if (!isUnknownField(error, 'workflows')) throw error
+      this.acceptsWorkflows = false
+      return post(body.queues)
+    }
   }
 
   /** Declares limits without a queue. */

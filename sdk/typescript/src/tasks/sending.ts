@@ -57,6 +57,8 @@ export interface SendSettings {
   cost: Cost | undefined
   job: T.SendOptions
   queue: T.JobQueueOptions
+  /** Set for a workflow. */
+  version?: number | undefined
 }
 
 export function checkDeclaredName(name: string): void {

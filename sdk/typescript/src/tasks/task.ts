@@ -1,29 +1,26 @@
 /** A handler with its own queue. A job's payload is the bare input, so any client can send or work it. */
 
-import { checkFunction, checkObject, hasCode, invalidField, MillpondError, TerminalError } from '../base/errors.js'
+import { checkFunction, hasCode, invalidField, MillpondError, TerminalError } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
-import { recordSends, type RecordedSend } from '../http/recording.js'
 import type { WorkContext } from '../queues/handler.js'
-import type { JobBatch } from '../queues/job-batches/handle.js'
 import type { TaskSender } from '../queues/job-batches/types.js'
 import { JobQueue } from '../queues/job-queue.js'
 import type { InTransaction } from '../transactions/index.js'
 import { segment } from '../wire/paths.js'
 import { asJson, isPromise, parse, type Json } from '../wire/schema.js'
-import type { SignalSchemas, Steps } from '../wire/step-types.js'
+import type { SignalSchemas } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
-import { HandlerSteps } from '../worker/steps/handler-steps.js'
-import { LocalJournal } from '../worker/steps/local.js'
+import type { HandlerSteps } from '../worker/steps/handler-steps.js'
+import type { StepSettings } from '../worker/steps/types.js'
 import { costOf } from './cost.js'
 import { JobHandle, type Sent } from './handle.js'
 import { taskJob, type TaskJob } from './job.js'
-import { LocalCalls } from './local-calls.js'
-import { localJob } from './local-job.js'
-import { LocalStream } from './local-stream.js'
+import { runLocally, type JobStub } from './local-run.js'
 import { settingsOf, type Settings, type TaskOptions } from './options.js'
 import type { RefusedInputs } from './refused-inputs.js'
 import { linkedQueues } from './sender-queues.js'
 import { checkDeclaredName, withDeclared, type Arguments } from './sending.js'
+import { handlesOf } from './workflow.js'
 
 /** Returning completes the job with that result, which must be JSON. Throwing fails the attempt. */
 export type TaskHandler<Input, Output, Signals extends SignalSchemas = SignalSchemas> = (
@@ -33,31 +30,6 @@ export type TaskHandler<Input, Output, Signals extends SignalSchemas = SignalSch
 
 /** The options of one job. They override those of its task. */
 export interface EnqueueOptions extends T.SendOptions, T.RequestTimeout, InTransaction {}
-
-/** The parts of a running job that a unit test provides. */
-type JobStub = Partial<Omit<TaskJob, 'batch'>> & {
-  batch?: Partial<JobBatch> | undefined
-  /**
-   * Receives the handler's sends, and no call reaches a server. Default: calls go to the client's server.
-   *
-   * Each is `{ queue, data, options }`, including the jobs of flows, batches and calls. Other calls, such as `result`,
-   * reject with `invalid_state`.
-   */
-  sent?: RecordedSend[]
-  /** Receives the values that the handler emits, except those that `discardFailedChunks` removes. */
-  emitted?: unknown[]
-  /**
-   * Replaces each step or call of these names with a result, or with a function. That of a call gets the input of each
-   * child in turn. The result of `callAll` is an array. An error, given or thrown, fails the child, and
-   * `new CallTimeoutError(name)` times the call out.
-   */
-  steps?: Record<string, unknown>
-  /**
-   * The data that the first wait for each name receives. Other waits time out at once, or fail with
-   * `invalid_state` if they have no timeout.
-   */
-  signals?: Record<string, unknown>
-}
 
 /** A job that is not sent yet, for `enqueueAll`, a flow or a batch. */
 export class PreparedJob<Result = unknown> {
@@ -87,7 +59,7 @@ declare module '../queues/job-batches/types.js' {
   }
 }
 
-/** A task, from `Millpond.task`. */
+/** A task, from `Millpond.task` or `Millpond.workflow`. */
 export class Task<Input = void, Output = unknown, Signals extends SignalSchemas = SignalSchemas> {
   readonly name: string
   /** The task's queue, for calls such as `pause` and `findJobs`. Its own sends skip the schema and `cost`. */
@@ -101,14 +73,20 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   #handler: TaskHandler<unknown, Output> | undefined
   #hasWarnedOfInput = false
 
-  /** @internal */
-  constructor(registry: TaskSender, name: string, options: TaskOptions, handler?: TaskHandler<unknown, Output>) {
+  /** @internal A workflow has a `version`. */
+  constructor(
+    registry: TaskSender,
+    name: string,
+    options: TaskOptions,
+    handler?: TaskHandler<unknown, Output>,
+    version?: number
+  ) {
     checkDeclaredName(name)
     if (handler !== undefined) checkFunction('handler', handler)
     this.name = name
     this.#subject = `the input of task ${name}`
     this.queue = new JobQueue(registry.session, name)
-    this.settings = settingsOf(options)
+    this.settings = { ...settingsOf(options), version }
     this.registry = registry
     this.#handler = handler
     if (options.schedule !== undefined && !handler) {
@@ -129,6 +107,18 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   /** @internal */
   get hasHandler(): boolean {
     return this.#handler !== undefined
+  }
+
+  /** @internal */
+  get workflow(): T.WorkflowVersion | undefined {
+    const { version } = this.settings
+    return version === undefined ? undefined : { name: this.name, version }
+  }
+
+  #stepSettings(isUnderTest: boolean): StepSettings {
+    const { settings, workflow } = this
+    if (!workflow) return settings
+    return { ...settings, workflow: { ...workflow, handles: handlesOf(this.registry), isUnderTest } }
   }
 
   get #hidesValues(): boolean {
@@ -172,42 +162,15 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   /**
    * Calls the handler here, without a server, as for a unit test. The input goes through JSON and the schema. The job
    * has the fields of a first attempt and calls that do nothing, unless the second argument replaces them.
-   * Steps and the children of calls run, and sleeps return at once.
+   * Steps and the children of calls run, and sleeps return at once. A workflow's handler runs again after each step.
    */
   run(...args: Arguments<Input, JobStub>): Promise<Output>
   async run(input?: unknown, overrides?: JobStub): Promise<Output> {
     const handler = this.#handler
     if (!handler) throw new MillpondError('invalid_state', `task ${this.name} has no handler`)
-    const { sent, emitted = [], steps: stubs = {}, ...fields } = overrides ?? {}
-    if (sent !== undefined && !Array.isArray(sent)) throw invalidField('sent', sent, 'an array')
-    if (!Array.isArray(emitted)) throw invalidField('emitted', emitted, 'an array')
-    checkObject('steps', stubs)
-    const data = asJson(input)
-    const stream = new LocalStream(this.name, emitted)
-    const { schema, cost } = this.settings
-    const parsed = schema ? await parse(schema, data, { subject: this.#subject }) : data
-    const fetched = localJob(this.name, this.settings, data)
-    if (cost && fields.cost === undefined)
-      fetched.cost = costOf(cost, parsed, { subject: this.#subject, hidesValues: false })
-    const job: JobStub = {
-      ...fetched,
-      signal: new AbortController().signal,
-      ...{ progress() {}, log() {}, complete: ({ output }) => Promise.resolve(output as never) },
-      emit: (value) => stream.emit(value, steps.chunkOrigin() ?? {}),
-      parentOutputs: () => Promise.resolve({} as never),
-      ...fields
-    }
-    const calls = new LocalCalls(this.registry, job, stubs)
-    const journal = new LocalJournal(String(job.id), this.name, job.signals ?? {}, calls.run.bind(calls), stream)
-    const steps = new HandlerSteps(() => journal)
-    steps.configure(this.settings)
-    const step = withStubs(steps.calls.step, stubs)
-    const run = () => steps.run(() => handler(parsed, { ...steps.calls, step, ...job } as TaskJob)) as Promise<Output>
-    try {
-      return await (sent ? recordSends(sent, run) : run())
-    } finally {
-      stream.end()
-    }
+    const { name, registry, settings } = this
+    const task = { name, registry, settings, stepSettings: this.#stepSettings(true), handler }
+    return (await runLocally(task, input, overrides ?? {})) as Output
   }
 
   /** @internal Checks a job's payload before its send, and sets its cost. Returns a promise only if the schema does. */
@@ -231,11 +194,13 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     return new JobHandle(this.registry.session.connection, this.queue, sent, this.settings.signals)
   }
 
-  /** @internal Runs one attempt. Without `refused`, input that the schema refuses fails the job at once. */
+  /** @internal Runs one attempt. A test has no `refused`, so input that the schema refuses fails the job at once. */
   attempt(refused: RefusedInputs | undefined, job: T.ActiveJob, context: WorkContext, steps: HandlerSteps): unknown {
-    steps.configure(this.settings)
-    const run = (input: unknown) => this.#handler?.(input, taskJob(this.queue, job, context))
-    const { schema } = this.settings
+    const { schema, version } = this.settings
+    steps.configure(this.#stepSettings(refused === undefined))
+    if (version !== undefined) Object.assign(context, { version: job.workflow?.version ?? version })
+    const call = (input: unknown) => this.#handler?.(input, taskJob(this.queue, job, context))
+    const run = version === undefined ? call : (input: unknown) => steps.enterWorkflow(() => call(input))
     if (!schema) return run(job.data)
     const sourceTask = job.source && this.registry.tasks.get(job.source.queue)
     const sharesSchema = sourceTask?.settings.schema === schema
@@ -262,13 +227,5 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
       return refuse(error)
     }
     return isPromise(input) ? input.then(handle, refuse) : handle(input)
-  }
-}
-
-function withStubs(step: Steps['step'], stubs: Record<string, unknown>): Steps['step'] {
-  return (name, run, options) => {
-    if (!Object.hasOwn(stubs, name)) return step(name, run, options)
-    const stub = stubs[name]
-    return step(name, (typeof stub === 'function' ? stub : () => stub) as typeof run, options)
   }
 }

@@ -13,6 +13,7 @@ import {
   refuseUnknown
 } from '../base/errors.js'
 import { pauseBeforeRetry, STOP_MARGIN_MS } from '../http/retry.js'
+import { isUnknownField, unsupported } from '../http/server.js'
 import { BoundedRun } from '../worker/bounded-run.js'
 import { Vitals } from '../worker/vitals.js'
 import { stopTimeoutMs, Worker, type StopOptions, type WorkerOptions } from '../worker/worker.js'
@@ -65,11 +66,13 @@ export class TaskWorkers {
   readonly #probe: HealthProbe | undefined
   /** The workers that have started, by task. */
   readonly #started = new Map<string, Worker>()
+  /** The workflows that start once the server is upgraded. */
+  readonly #postponed = new Set<Task<never>>()
   #onStopped!: () => void
   readonly #stopped = new Promise<void>((resolve) => (this.#onStopped = resolve))
   #listening: Promise<void> | undefined
   #renewal: NodeJS.Timeout | undefined
-  #workers: Promise<Worker>[] = []
+  #workers: Promise<Worker | undefined>[] = []
   #ignoreSignals: (() => void) | undefined
 
   /** @internal */
@@ -124,10 +127,10 @@ export class TaskWorkers {
       await this.#listening
       if (this.#run) await this.#run.waitForServer(this.#stopping.signal, (error) => this.#reportWait(error))
       await this.#setUpWhenSpaceAllows(schedules)
-      if (!this.#isStopping) this.#workers = this.tasks.map((task) => this.#startWorker(task, schedules))
+      if (!this.#isStopping) this.#workers = this.tasks.map((task) => this.#startOrPostpone(task, schedules))
       await Promise.all(this.#workers)
       if (schedules) this.#schedules.watch()
-      this.#keepDeclared()
+      this.#keepDeclared(schedules)
     } catch (error) {
       // A stop during the start is not a failure.
       if (this.#isStopping) return
@@ -170,7 +173,7 @@ export class TaskWorkers {
     this.#stopping.abort()
     clearTimeout(this.#renewal)
     this.#schedules.stop()
-    const stop = async (starting: Promise<Worker>) => {
+    const stop = async (starting: Promise<Worker | undefined>) => {
       const worker = await starting.catch(() => undefined)
       await worker?.stop({ timeoutMs: Math.max(Math.floor(deadline - now()), 0) })
     }
@@ -196,16 +199,49 @@ export class TaskWorkers {
   }
 
   /** Renews the declarations until `stop`. That fails silently, because the workers report an outage. */
-  #keepDeclared(): void {
+  #keepDeclared(schedules: boolean): void {
     if (this.#isStopping) return
     const names = this.tasks.map(({ name }) => name)
-    const again = () => this.#keepDeclared()
-    const renew = () => void this.#registry.queues.renew(names, this.#stopping.signal).then(again, again)
-    this.#renewal = setTimeout(renew, RENEW_INTERVAL_MS).unref()
+    const renew = async () => {
+      await this.#registry.queues.renew(names, this.#stopping.signal).catch(() => {})
+      for (const task of this.#postponed) await this.#resume(task, schedules).catch(this.#reporterOf(task))
+      this.#keepDeclared(schedules)
+    }
+    this.#renewal = setTimeout(() => void renew(), RENEW_INTERVAL_MS)
+    // A postponed workflow has no worker that would keep the process alive.
+    if (this.#postponed.size === 0) this.#renewal.unref()
+  }
+
+  /** Refusing to start on an older server would keep a deploy from replacing the process that has it attached. */
+  async #startOrPostpone(task: Task<never>, schedules: boolean): Promise<Worker | undefined> {
+    try {
+      const worker = await this.#startWorker(task, schedules)
+      this.#postponed.delete(task)
+      return worker
+    } catch (error) {
+      if (!isUnknownField(error, 'workflows')) throw error
+      const message = `workflow ${task.name} starts later, because ${unsupported('workflows')}`
+      if (!this.#postponed.has(task)) defer(() => this.#reporterOf(task)(new MillpondError('unknown_field', message)))
+      this.#postponed.add(task)
+      return undefined
+    }
+  }
+
+  async #resume(task: Task<never>, schedules: boolean): Promise<void> {
+    if (!this.#registry.queues.acceptsWorkflows || this.#isStopping) return
+    await this.#setUp([task], false)
+    if (this.#isStopping) return
+    const starting = this.#startOrPostpone(task, schedules)
+    this.#workers.push(starting)
+    await starting
+  }
+
+  #reporterOf({ name }: Task<never>): (error: unknown) => void {
+    return this.#options.onError ?? ((error) => process.emitWarning(`task ${name}: ${messageOf(error)}`))
   }
 
   async #startWorker(task: Task<never>, schedules: boolean): Promise<Worker> {
-    const report = this.#options.onError ?? ((error) => process.emitWarning(`task ${task.name}: ${messageOf(error)}`))
+    const report = this.#reporterOf(task)
     const onError = (error: unknown) => {
       // A queue takes its schedule with it when it is deleted.
       if (hasCode(error, 'queue_not_found') && !this.#isStopping) this.#setUp([task], schedules).catch(report)
@@ -216,7 +252,14 @@ export class TaskWorkers {
     const refused = postponesRefusedInput ? new RefusedInputs(task.queue, onRefusal, this.#run?.drains) : undefined
     const kind = taskKind(session, task.attempt.bind(task, refused), task.settings, refused)
     const vitals = this.#probe && new Vitals(task.settings.worker.concurrency ?? 1)
-    const options = { ...task.settings.worker, onError, batchSize: 1, run: this.#run, vitals }
+    const options = {
+      ...task.settings.worker,
+      onError,
+      batchSize: 1,
+      run: this.#run,
+      vitals,
+      workflow: () => task.workflow
+    }
     const worker = await Worker.start(session, task.name, kind, options)
     this.#started.set(task.name, worker)
     return worker

@@ -87,6 +87,13 @@ export interface StepOptions {
   circuitBreaker?: boolean
 }
 
+export interface WorkflowStepOptions extends StepOptions {
+  /** How often the step is retried before the handler sees its error, 0 to 1,000,000. Default: the job's `retryLimit`. */
+  retries?: number
+  /** Whether to store only that the step has run, as for a result that cannot be restored. Default: false. */
+  discardResult?: boolean
+}
+
 export interface StepContext {
   /** The same in every run of this step. A crash can repeat a step, so pass it to the service that the step calls. */
   readonly idempotencyKey: string
@@ -121,6 +128,8 @@ export interface SentSignal extends JobSignalSent {
 export interface RetryOptions {
   /** Delete the stored steps, so that all of them run again. Default: false. */
   discardSteps?: boolean
+  /** The names of failed steps, calls or timed-out waits to run again, even if later steps have reacted to them. */
+  steps?: readonly string[]
 }
 
 /** A stored step, sleep, wait or call of a job, or a signal that was sent to it. */
@@ -149,6 +158,10 @@ export interface JobStep {
   deadline?: Date
   /** True if later runs do not get this outcome, but run the step or wait again. */
   superseded?: boolean
+  /** True if a workflow need not ask for it, because a manual retry has repeated a failure that came before it. */
+  optional?: boolean
+  /** True for a signal that a workflow's schema has refused. */
+  refused?: boolean
   call?: CallStatus
 }
 

@@ -2,10 +2,13 @@
 
 import { now } from '../base/clock.js'
 import { errorText } from '../base/error-text.js'
+import { messageOf, MillpondError } from '../base/errors.js'
 import { TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { ActiveJob } from '../wire/types.js'
 import type { WorkerKind } from './attempt.js'
 import type { Lease } from './lease.js'
+import type { Owner } from './owner.js'
+import type { FailedTry } from './settlement.js'
 
 const LOGGED_ERROR_LENGTH_MAX = 500
 
@@ -16,11 +19,11 @@ export function announcer(logsFailures: boolean): WorkerKind<ActiveJob>['announc
   return (
     { session: { listeners }, report, loop },
     lease,
-    { verb, output, reason: error, stepFailure },
+    { verb, output, reason: error, stepFailure, hasDeparted },
     durationMs
   ) => {
     const hasFailed = verb === 'fail' || verb === 'terminal'
-    if (listeners.isEmpty && !(hasFailed && logsFailures)) return
+    if (listeners.isEmpty && !(hasFailed && logsFailures) && !hasDeparted) return
     const { job } = lease
     const track = (running: Promise<unknown> | undefined) => running && loop?.onListening(running)
     const earlier = pending.get(job.id)
@@ -29,8 +32,9 @@ export function announcer(logsFailures: boolean): WorkerKind<ActiveJob>['announc
       return earlier ? earlier.then(emit) : Promise.resolve(emit())
     }
     if (!hasFailed) return
-    const announcing: Promise<void> = Promise.all([verb === 'fail' && runsAgain(lease), earlier])
+    const announcing: Promise<void> = Promise.all([verb === 'fail' && runsAgain(lease, hasDeparted), earlier])
       .then(([retried]) => {
+        if (retried && hasDeparted) return report(waitingForRelease(job, error))
         track(listeners.emit(retried ? 'retried' : 'failed', { job, error, durationMs }, report))
         if (logsFailures) console.error(failureLine(lease, retried, error, stepFailure?.name))
       })
@@ -41,11 +45,26 @@ export function announcer(logsFailures: boolean): WorkerKind<ActiveJob>['announc
   }
 }
 
+/** Announces a failed try of a workflow's step as `announcer` does a failed attempt. */
+export function announceRetry({ session, report, loop }: Owner, job: ActiveJob, failed: FailedTry): void {
+  const { name, tries, error, durationMs, isLogged } = failed
+  const running = session.listeners.emit('retried', { job, error, durationMs, step: name }, report)
+  if (running) loop?.onListening(running)
+  if (!isLogged) return
+  const subject = `job ${job.id} failed at step ${JSON.stringify(name)} in try ${tries}`
+  console.error(`millpond: task ${job.queue}: ${subject} and will be retried: ${summaryOf(error)}`)
+}
+
+function waitingForRelease({ id }: ActiveJob, departure: unknown): MillpondError {
+  const message = `job ${id} waits up to ten minutes for another release: ${messageOf(departure)}`
+  return new MillpondError('invalid_state', message, { value: id, cause: departure })
+}
+
 /** A job with retries left ends if its `stately` key has another retry, or after a cancel with `finishActive`. */
-async function runsAgain(lease: Lease<ActiveJob>): Promise<boolean> {
+async function runsAgain(lease: Lease<ActiveJob>, hasDeparted = false): Promise<boolean> {
   const { retryCount, retryLimit } = lease.job
   if (lease.requests.isRefunded) return true
-  const hasRetries = retryCount < retryLimit
+  const hasRetries = retryCount < retryLimit || hasDeparted
   // A lost response may have reported a refund.
   if (!hasRetries && !lease.requests.isUncertain) return false
   const job = await lease.requests.read(now() + TRY_TIMEOUT_MS).catch(() => undefined)
@@ -59,14 +78,17 @@ function failureLine(
   error: unknown,
   step?: string
 ): string {
-  const [own = '', ...causes] = (errorText(error) ?? 'no message').split('\nCaused by: ')
-  // Libraries such as Drizzle and fetch give the reason only in the cause.
-  const text = [own, ...causes.slice(-1)].map(headingOf).join('; caused by ')
   const attempt = `attempt ${retryCount + 1} of ${retryLimit + 1}`
   const fate = retried ? 'will be retried' : 'will not be retried'
   const refund = requests.isRefunded ? ' without using a retry, because of an outage' : ''
   const place = step === undefined ? '' : ` at step ${JSON.stringify(step)}`
-  return `millpond: task ${queue}: job ${id} failed${place} in ${attempt} and ${fate}${refund}: ${text}`
+  return `millpond: task ${queue}: job ${id} failed${place} in ${attempt} and ${fate}${refund}: ${summaryOf(error)}`
+}
+
+function summaryOf(error: unknown): string {
+  const [own = '', ...causes] = (errorText(error) ?? 'no message').split('\nCaused by: ')
+  // Libraries such as Drizzle and fetch give the reason only in the cause.
+  return [own, ...causes.slice(-1)].map(headingOf).join('; caused by ')
 }
 
 /** Returns an error's text without its stack, as one bounded line. */

@@ -59,11 +59,9 @@ export class LeaseRequests {
   }
 
   /** Sends a settlement, and repeats it through an outage unless its report may be the cause. */
-  async settle(
-    verb: Verb,
-    { output, outputError, delayMs, waitFor, resumeAfterMs, stepFailure, outage, hasTimedOut, keepsNull }: Settlement,
-    report?: Report
-  ) {
+  async settle(verb: Verb, settlement: Settlement, report?: Report) {
+    const { output, outputError, delayMs, waitFor, resumeAfterMs, stepFailure, outage, hasTimedOut, keepsNull } =
+      settlement
     const { session, queue, loop } = this.#owner
     const { id, leaseGeneration: lease_generation } = this.#job
     const delay = delayMs === undefined ? undefined : duration('delayMs', delayMs)
@@ -76,6 +74,7 @@ export class LeaseRequests {
       null_output: sendsNull || undefined,
       outage: verb === 'fail' && server.supports('outage') ? outage : undefined,
       timed_out: (hasTimedOut && server.supports('timed_out')) || undefined,
+      departed: settlement.hasDeparted,
       output_error: outputError,
       delay,
       wait_for: waitFor,
@@ -122,7 +121,7 @@ export class LeaseRequests {
   }
 
   /** The server refuses the repeat of a settlement that it has stored, so the job shows whether the lease was lost. */
-  async wasStored({ verb, uncertain }: Settlement): Promise<boolean> {
+  async wasStored({ verb, uncertain, hasDeparted }: Settlement): Promise<boolean> {
     if (!uncertain && !this.#isUncertain) return false
     const { retryCount, startTime } = this.#job
     let job: Job
@@ -141,7 +140,7 @@ export class LeaseRequests {
       ({ queue, number, start_time }) =>
         queue === this.#owner.queue && number === retryCount + 1 && startedThen(start_time)
     )
-    if (verb === 'release') return record?.outcome !== 'lease_expired'
+    if (verb === 'release' || hasDeparted) return record?.outcome !== 'lease_expired'
     if (verb !== 'fail' && verb !== 'terminal') return false
     // A job that was cancelled with `finish_active` is cancelled in place of its retry.
     return record ? record.outcome === 'failed' : job.state === 'cancelled' && isThisAttempt

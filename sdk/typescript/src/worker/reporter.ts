@@ -35,6 +35,8 @@ const LOG_BYTES_MAX = 64 * 1024
 const LOG_LINES_MAX = 1000
 /** A longer log gets its own request, which can be given up if it delays the settlement. */
 const CARRIED_LOG_BYTES_MAX = 8 * 1024
+const WARNINGS_MAX = 5
+const WARNING_BYTES_MAX = 500
 const STREAM_FULL = 'its stream is full'
 
 export interface Report {
@@ -43,6 +45,7 @@ export interface Report {
   logs: string[] | undefined
   dropped_count: number | undefined
   chunks: Chunk[] | undefined
+  warnings: string[] | undefined
 }
 
 export class Reporter {
@@ -59,6 +62,7 @@ export class Reporter {
   /** JSON text, so that later changes to the handler's object are not sent. */
   #progress: string | undefined
   #lines: string[] = []
+  #warnings: string[] = []
   #bytes = 0
   #droppedCount = 0
   #chunks: ChunkBuffer | undefined
@@ -104,6 +108,11 @@ export class Reporter {
       this.#droppedCount += 1
     }
     this.#sending ??= this.#run()
+  }
+
+  /** Buffers a warning that the job keeps beside its log. It is sent with the next line. */
+  flag(text: string): void {
+    if (this.#warnings.length < WARNINGS_MAX) this.#warnings.push(truncated(text, WARNING_BYTES_MAX))
   }
 
   /** Buffers a chunk, or a gap if it has no `chunkJson`. */
@@ -278,13 +287,16 @@ export class Reporter {
   }
 
   #takeBuffer(): Report {
+    const { server } = this.#owner.session.connection
     const report = {
       number: ++this.#number,
       progress: this.#progress && (JSON.parse(this.#progress) as unknown),
       logs: this.#lines.length > 0 ? this.#lines : undefined,
       dropped_count: this.#droppedCount || undefined,
-      chunks: this.#chunks?.take(this.#owner.session.connection.server.supports('discard'))
+      chunks: this.#chunks?.take(server.supports('discard')),
+      warnings: this.#warnings.length > 0 && server.supports('warnings') ? this.#warnings : undefined
     }
+    this.#warnings = []
     this.#progress = undefined
     this.#lines = []
     this.#bytes = 0
@@ -293,7 +305,8 @@ export class Reporter {
   }
 
   /** Returns a report that was not stored to the buffer, so that the next one has both. */
-  #putBack({ progress, logs = [], dropped_count = 0 }: Report): void {
+  #putBack({ progress, logs = [], dropped_count = 0, warnings = [] }: Report): void {
+    this.#warnings = [...warnings, ...this.#warnings].slice(0, WARNINGS_MAX)
     this.#progress ??= JSON.stringify(progress)
     this.#chunks?.putBack()
     this.#lines.unshift(...logs)
@@ -343,7 +356,7 @@ export class Reporter {
       if (response && this.#current === report) this.#chunks?.confirm()
     } catch (error) {
       if (isQueueGone(error)) return this.close()
-      if (report && this.#current === report && isUnknownField(error, 'chunks', 'discard'))
+      if (report && this.#current === report && isUnknownField(error, 'chunks', 'discard', 'warnings'))
         return this.#fallBack(report, error)
       if (this.#current === report) this.#chunks?.dropTaken()
       this.#droppedCount += (report?.dropped_count ?? 0) + (report?.logs?.length ?? 0)
@@ -358,7 +371,9 @@ export class Reporter {
   #fallBack(report: Report, refusal: unknown): void {
     this.#putBack(report)
     this.#current = undefined
-    if (this.#owner.session.connection.server.noteRefusal('discard', refusal)) return this.#warnOfLackingDiscards()
+    const { server } = this.#owner.session.connection
+    if (server.noteRefusal('warnings', refusal)) return
+    if (server.noteRefusal('discard', refusal)) return this.#warnOfLackingDiscards()
     this.#chunks?.close()
     this.#warn(new Error('the server has no streams; upgrade it'), 'chunks')
   }
@@ -378,10 +393,10 @@ export class Reporter {
 }
 
 /** Returns a copy without lone surrogates, which does not keep a long line in memory as a slice would. */
-function truncated(line: string): string {
+function truncated(line: string, limit = LINE_BYTES_MAX): string {
   const bytes = Buffer.byteLength(line)
-  if (bytes <= LINE_BYTES_MAX) return Buffer.from(line).toString()
+  if (bytes <= limit) return Buffer.from(line).toString()
   const note = `… (truncated from ${bytes} bytes)`
-  const kept = Buffer.alloc(LINE_BYTES_MAX - Buffer.byteLength(note))
+  const kept = Buffer.alloc(limit - Buffer.byteLength(note))
   return kept.toString('utf8', 0, kept.write(line)) + note
 }

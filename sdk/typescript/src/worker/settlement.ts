@@ -40,6 +40,15 @@ export interface StepFailure {
   caught?: { steps: string[]; remedy: string } | undefined
 }
 
+/** A try of a workflow's step after which another follows. */
+export interface FailedTry {
+  name: string
+  tries: number
+  error: unknown
+  durationMs: number
+  isLogged: boolean | undefined
+}
+
 export interface Settlement {
   /** `none`: the handler settled the job, or lets the lease expire. `refused`: its own completion was refused. */
   verb: Exclude<Verb, 'touch'> | 'none' | 'refused'
@@ -65,6 +74,8 @@ export interface Settlement {
   outage?: boolean | undefined
   /** For `fail` and `terminal`: whether a timeout that the server does not know has aborted the handler. */
   hasTimedOut?: boolean
+  /** For `fail`: whether a workflow has departed from its stored steps, so that the job waits for another release. */
+  hasDeparted?: boolean
   /** For `complete`: whether the output is a `null` that readers must get, instead of no output. */
   keepsNull?: boolean
   /** For `complete`: why there is no output. */

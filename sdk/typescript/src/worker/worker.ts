@@ -15,7 +15,7 @@ import { rethrowWithClientField, toWire } from '../wire/convert.js'
 import type { Cancellation, JobFetchInput } from '../wire/generated.js'
 import type { WatchFilter } from '../wire/parts.js'
 import { JOBS_PER_REQUEST, LONG_POLL } from '../wire/request-limits.js'
-import type { ActiveJob, JobFilter } from '../wire/types.js'
+import type { ActiveJob, JobFilter, WorkflowVersion } from '../wire/types.js'
 import { Attempt, type WorkerKind } from './attempt.js'
 import { BoundedRun, type RunLimits } from './bounded-run.js'
 import type { Fetched } from './fetcher.js'
@@ -74,6 +74,8 @@ export interface StopOptions {
 export interface Supervision {
   run?: BoundedRun
   vitals?: Vitals
+  /** Returns the workflow whose jobs it can run, which a reload can change. */
+  workflow?: () => WorkflowVersion | undefined
 }
 
 type StartOptions = BatchWorkerOptions & Supervision
@@ -95,6 +97,7 @@ export class Worker {
   readonly #kind: WorkerKind<ActiveJob>
   readonly #watch: Watch
   readonly #request: JobFetchInput
+  readonly #workflow: Supervision['workflow']
   readonly #batchSize: number
   readonly #attempts = new TransientMap<object, Attempt<ActiveJob>>()
   readonly #stopping = new AbortController()
@@ -156,7 +159,8 @@ export class Worker {
   }
 
   private constructor(session: Session, queue: string, kind: WorkerKind<ActiveJob>, options: StartOptions) {
-    const { concurrency = 1, batchSize, timeoutMs = TIMER_MAX_MS, signal, onError, run, vitals, ...filters } = options
+    const { run, vitals, workflow, ...given } = options
+    const { concurrency = 1, batchSize, timeoutMs = TIMER_MAX_MS, signal, onError, ...filters } = given
     this.#concurrency = checkInteger('concurrency', concurrency, 1, CONCURRENCY_MAX)
     this.#freeSlots = concurrency
     this.#batchSize = checkInteger('batchSize', batchSize, 1, JOBS_PER_REQUEST)
@@ -166,6 +170,7 @@ export class Worker {
     const filter = toWire<WatchFilter>(filters)
     const grace = `${GRACE_MS / 1000}s`
     this.#request = { ...filter, include_metadata: true, grace, settled_by_sql: kind.settledBySql }
+    this.#workflow = workflow
     this.#kind = kind
     this.#boundedRun = run
     this.#vitals = vitals
@@ -193,7 +198,7 @@ export class Worker {
         }
       }
     }
-    this.#watch = session.watchers.add(queue, concurrency, () => filter)
+    this.#watch = session.watchers.add(queue, concurrency, () => ({ ...filter, workflows: this.#workflows() }))
     this.#watch.onFailure = (error) => this.#noteError(error)
     if (kind.abortsOn === 'cancellation') {
       this.#watch.onCancelled = (cancelled) => this.#onCancelled(cancelled)
@@ -393,6 +398,7 @@ export class Worker {
     const request = {
       ...this.#request,
       max_jobs: this.#maxJobs(),
+      workflows: this.#workflows(),
       wait: longPoll ? LONG_POLL : undefined,
       include_limit_delay: asksForDelay || undefined
     }
@@ -414,7 +420,7 @@ export class Worker {
 
   async #completeAndFetch(completions: Completion[]): Promise<void> {
     // A spread that adds a property is slower.
-    const request = Object.assign({}, this.#request, { max_jobs: this.#maxJobs() })
+    const request = Object.assign({}, this.#request, { max_jobs: this.#maxJobs(), workflows: this.#workflows() })
     const texts = completions.map(({ json }) => json)
     let fetched: Fetched
     const release = this.#reserve(request.max_jobs)
@@ -492,6 +498,11 @@ export class Worker {
 
   #mayFetch(): boolean {
     return this.#slotsToFill() > 0 && this.#overlapping.size < this.#fetchesMax()
+  }
+
+  #workflows(): WorkflowVersion[] | undefined {
+    const workflow = this.#workflow?.()
+    return workflow && [workflow]
   }
 
   #maxJobs(): number {

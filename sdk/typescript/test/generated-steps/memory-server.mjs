@@ -11,6 +11,7 @@ export class MemoryServer {
   steps = []
   state = 'ready'
   retryCount = 0
+  workflow
   #clock
   #linger
   #awaited
@@ -34,6 +35,7 @@ export class MemoryServer {
       queue: 'q',
       leaseGeneration,
       retryCount,
+      workflow: this.workflow,
       resumed: this.#resumes,
       retryLimit: RETRY_LIMIT,
       expireInMs: 900_000,
@@ -43,6 +45,7 @@ export class MemoryServer {
 
   respond(route, body) {
     if (route === 'call') return { outcome: 'found', step: this.#call(body) }
+    if (route === 'job') return { state: this.state, retry_count: this.retryCount }
     if (route === 'children') return this.#outcomes(body)
     if (route === 'steps') return { steps: this.steps, linger: this.#linger }
     if (route === 'step')
@@ -67,7 +70,18 @@ export class MemoryServer {
     this.retryCount += 1
   }
 
-  #settle(verb, { wait_for, failed_steps = [] }, isTerminal) {
+  /** A manual retry, which repeats the failures that the handler has not received. */
+  retry() {
+    for (const step of this.steps) {
+      if (step.order !== 0 || (step.state !== 'failed' && step.state !== 'timed_out')) continue
+      Object.assign(step, { superseded: true, final: false, tries_refunded: step.tries })
+    }
+    this.retryCount = 0
+    this.state = 'ready'
+  }
+
+  #settle(verb, { wait_for, failed_steps = [], departed }, isTerminal) {
+    if (departed) verb = 'release'
     for (const number of failed_steps) this.steps[number].superseded = !this.steps[number].final
     this.#awaited = wait_for
     this.#resumes = verb === 'release' && failed_steps.length === 0
@@ -78,11 +92,13 @@ export class MemoryServer {
 
   #store(write) {
     if (write.number !== undefined) return this.#amend(this.steps[write.number], write)
+    this.workflow ??= write.workflow
     const found = this.#find(write)
     if (found && (!found.superseded || write.tries <= found.tries)) return found
     const reopens = found?.state === 'cancelled'
     const number = reopens || found?.kind === 'run' ? found.number : this.steps.length
     const step = { ...write, number, state: 'pending', start_time: reopens ? found.start_time : this.#time() }
+    if (found?.tries_refunded) step.tries_refunded = found.tries_refunded
     this.steps[number] = step
     if (write.retry) {
       this.#endAfter(step, write.retry_delay ? milliseconds(write.retry_delay) : RETRY_DELAY_MS, {
@@ -104,13 +120,15 @@ export class MemoryServer {
   }
 
   /** Takes one child of each request, so that a fault can interrupt a short upload. */
-  #call({ name, occurrence, total, offset, jobs, timeout }) {
+  #call({ name, occurrence, total, offset, jobs, timeout, replay, workflow }) {
+    this.workflow ??= workflow
     const key = { kind: 'call', name, occurrence }
     let step = this.#find(key)
     if (!step || step.superseded) {
       const number = step?.number ?? this.steps.length
       step = { ...key, number, order: 0, state: 'pending', start_time: this.#time(), call: { total, started: 0 } }
       this.steps[number] = step
+      if (workflow) step.replay = replay
       this.#children[number] ??= []
       if (timeout) this.#endAfter(step, milliseconds(timeout), { state: 'timed_out' })
     }
@@ -152,7 +170,7 @@ export class MemoryServer {
 
   #amend(step, { order, replay, cancel }) {
     if (step.order) return step
-    if (order) Object.assign(step, { order, replay })
+    if (order) Object.assign(step, { order, replay: replay ?? step.replay })
     if (!cancel || step.superseded) return step
     Object.assign(step, { state: 'cancelled', superseded: true })
     const { name, result, signal_number, signal_time } = step

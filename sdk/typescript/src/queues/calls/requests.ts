@@ -62,6 +62,7 @@ export class CallRequests implements ChildStore {
       offset,
       timeout: timeoutMs === undefined ? undefined : duration('timeoutMs', timeoutMs),
       detached,
+      workflow: this.#journal.workflow,
       replay: digests && { digests }
     }
     try {

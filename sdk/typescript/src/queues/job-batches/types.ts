@@ -1,6 +1,7 @@
 /** The inputs and the status of a batch. */
 
 import type { InTransaction } from '../../transactions/index.js'
+import type { SignalSchemas } from '../../wire/step-types.js'
 import type {
   JobAddress,
   JobState,
@@ -18,7 +19,11 @@ export interface TaskSender {
   readonly session: Session
   readonly tasks: ReadonlyMap<
     string,
-    { hasHandler: boolean; settings: { schema: unknown }; run(input: never, job: object): Promise<unknown> }
+    {
+      hasHandler: boolean
+      settings: { schema: unknown; signals: SignalSchemas | undefined }
+      run(input: never, job: object): Promise<unknown>
+    }
   >
   readonly queues: {
     sendTo<Result>(names: string[], send: () => Promise<Result>): Promise<Result>

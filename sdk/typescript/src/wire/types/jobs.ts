@@ -78,6 +78,12 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   stepCount?: number
   /** Set once the job has stored its schema's output, which is before its first step or, with `onFailure`, its handler. */
   hasInput?: boolean
+  /** Set once a workflow has stored a step. */
+  workflow?: WorkflowVersion
+  /** Its `retryLimit` before steps or manual retries raised it, if they have. */
+  originalRetryLimit?: number
+  /** The first five mistakes that the worker of a task has noticed in its steps. */
+  warnings?: string[]
   /** What the idempotency keys of its steps derive from, if that is not its ID. */
   stepScope?: string
   /** Set while a sleep, a wait for a signal or a call suspends the job. */
@@ -90,6 +96,11 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   logs?: LogLine[]
   /** The number of lines that are missing from `logs`. */
   logsDroppedCount?: number
+}
+
+export interface WorkflowVersion {
+  name: string
+  version: number
 }
 
 export interface JobCaller extends JobAddress {

@@ -131,7 +131,7 @@ export class Call implements Source {
 
   /** Its name in a message. */
   get label(): string {
-    return `${this.kind === 'run' ? 'step' : this.kind} ${JSON.stringify(this.name)}`
+    return labelOf(this)
   }
 
   /** Returns whether this call is `failed` or a reaction to it, also through further failures. */
@@ -198,6 +198,10 @@ export class Call implements Source {
   noteThenCallback(callback: ThenCallback): void {
     this.thenCallbacks.push(callback)
   }
+}
+
+export function labelOf({ kind, name }: Pick<StepKey, 'kind' | 'name'>): string {
+  return `${kind === 'run' ? 'step' : kind} ${JSON.stringify(name)}`
 }
 
 export function numbersOf(calls: Iterable<Call>): number[] {

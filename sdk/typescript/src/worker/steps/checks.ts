@@ -21,13 +21,16 @@ import type { CallOptions, StepOptions, WaitOptions } from '../../wire/step-type
 import { checkDelay, DELAY_MAX_MS } from '../delays.js'
 import { digestsOf } from './digests.js'
 import { snapshot } from './snapshot.js'
-import type { Children, ErrorClass } from './types.js'
+import type { Children, ErrorClass, ErrorClasses } from './types.js'
 
 const SHOWN_ERROR_LENGTH_MAX = 16_000
 /** The server's limits. */
-const RESULT_BYTES_MAX = 1024 * 1024
+export const RESULT_BYTES_MAX = 1024 * 1024
 const RETRIES_MAX = 1_000_000
 const CHILDREN_MAX = 1_000_000
+
+export const WORKFLOW_HINT = ', or declare a workflow, which refuses this'
+export const STEP_OPTIONS = ['retries', 'retryDelayMs', 'discardFailedChunks', 'circuitBreaker']
 
 /** Returns the error with which a step fails its job for good. */
 export function refusal(name: unknown, cause: unknown, kind = 'run'): TerminalError {
@@ -51,7 +54,7 @@ export function checked<T>(name: unknown, check: () => T, kind?: string): T {
 }
 
 export function checkStepOptions(options: StepOptions): void {
-  refuseUnknown(options, ['retries', 'retryDelayMs', 'discardFailedChunks', 'circuitBreaker'])
+  refuseUnknown(options, STEP_OPTIONS)
   const { retries, retryDelayMs, discardFailedChunks = false, circuitBreaker = true } = options
   checkBoolean('discardFailedChunks', discardFailedChunks)
   checkBoolean('circuitBreaker', circuitBreaker)
@@ -129,6 +132,18 @@ export function classesOf(field: string, given: unknown): ErrorClass[] | undefin
     if (isErrorClass(each)) return each
     throw invalidField(`${field}[${index}]`, each, 'an error class')
   })
+}
+
+/** Returns the classes of the option `errors` by key, or nothing if it is not an object of them. */
+export function classesByKey(given: unknown): ErrorClasses | undefined {
+  if (!isObject(given) || Array.isArray(given)) return undefined
+  const entries = Object.entries(given).map(([key, each]) => {
+    if (key === '' || key.startsWith('$'))
+      throw invalidField('a key of errors', key, 'a name that does not start with $')
+    if (!isErrorClass(each)) throw invalidField(`errors.${key}`, each, 'an error class')
+    return [key, each] as const
+  })
+  return new Map(entries)
 }
 
 /** A test runner's sandbox has its own `Error`, and `ZodError` defines `instanceof` without extending it. */

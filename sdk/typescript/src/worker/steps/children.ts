@@ -3,34 +3,14 @@
 import { SnoozeError } from '../delays.js'
 import type { Call, Outcome } from './call.js'
 import { refusal } from './checks.js'
-import { isReordered } from './digests.js'
 import { CallError, CallTimeoutError } from './errors.js'
 import type { StepRunner } from './runner.js'
-import type { ChildOutcome, Children, ChildStore, Journal, StoredStep } from './types.js'
-
-const REMEDY = 'compute the list in a step, then retry the job with discardSteps'
+import type { ChildOutcome, Children, ChildStore, StoredStep } from './types.js'
 
 /** Returns whether a wait is stored, with all of its children if it has any. */
 export function isCreated({ stored }: Call): boolean {
   if (!stored || stored.superseded) return false
   return stored.state !== 'pending' || stored.call?.started === stored.call?.total
-}
-
-/** Throws if a replay passes another number or order of children, since results are matched by position. */
-export function checkSameChildren(journal: Journal, { name, stored }: Call, { jobs, digests }: Children): void {
-  const total = stored?.call?.total ?? jobs.length
-  if (total !== jobs.length) {
-    throw refusal(name, `it has ${jobs.length} children, but had ${total} in an earlier run; ${REMEDY}`, 'call')
-  }
-  const earlier = stored?.replay?.digests
-  if (!digests || !earlier) return
-  if (isReordered(digests, earlier)) {
-    throw refusal(name, `its children are in another order than in an earlier run; ${REMEDY}`, 'call')
-  }
-  if (digests.contents.ordered === earlier.contents.ordered) return
-  // This is only a warning, since the children may differ in nothing but a timestamp.
-  const problem = 'has other children than in an earlier run, and gets the results of those'
-  journal.warn(`call ${JSON.stringify(name)} ${problem}; compute the list in a step`)
 }
 
 /** Sends the children that the server lacks. Returns false if it stops early. */

@@ -10,9 +10,9 @@ type Child = { queue: { name: string }; job: NewJob<unknown> } | (NewJob<unknown
 
 const BYTES = 6
 
-/** Returns nothing for a single child, or if one is invalid, which sending it reports. */
+/** Returns nothing if a child is invalid, which sending it reports. */
 export function digestsOf(jobs: readonly unknown[]): Digests | undefined {
-  if (jobs.length < 2) return undefined
+  if (jobs.length === 0) return undefined
   const children = jobs as readonly Child[]
   try {
     const ids = children.map((child) => ('job' in child ? child.job : child).id)
@@ -20,13 +20,6 @@ export function digestsOf(jobs: readonly unknown[]): Digests | undefined {
   } catch {
     return undefined
   }
-}
-
-/** Returns whether the children are those of an earlier run in another order, by their contents or by their IDs. */
-export function isReordered(digests: Digests, earlier: Digests): boolean {
-  const differsInOrder = (own?: Hashes, other?: Hashes) =>
-    own?.unordered === other?.unordered && own?.ordered !== other?.ordered
-  return differsInOrder(digests.contents, earlier.contents) || differsInOrder(digests.ids, earlier.ids)
 }
 
 function hashesOf<Item>(items: readonly Item[], textOf: (item: Item) => string): Hashes {

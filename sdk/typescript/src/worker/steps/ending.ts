@@ -31,6 +31,7 @@ export async function endThrown(
   const { unsaved } = runner
   const checking = runner.rules.checkThrown(reason, passed, last)
   if (checking) await checking
+  if (runner.rules.holdsFailures) return { ...finalFailure(passed), usesNoAttempt: false }
   const isSnooze = reason instanceof SnoozeError
   if (isSnooze) keepOtherHolds(runner, reason)
   // A child has spent its own retries, so its error is terminal. Only a manual retry runs it again.
@@ -54,6 +55,17 @@ export async function endThrown(
     caught: passed.length === 0 ? caughtFailures(runner) : undefined,
     isFinal: isOnlyCalls || (final.length > 0 && repeated.length === 0),
     usesNoAttempt: !isTerminal && !isSnooze && repeated.length > 0 && (await areStale(runner, repeated, reason))
+  }
+}
+
+/** Where every failure is final, the server keeps those that were received, and only a manual retry repeats the others. */
+function finalFailure(passed: Call[]): StepFailure {
+  return {
+    name: passed[0]?.name,
+    numbers: numbersOf(passed.filter(({ kind, stored }) => kind === 'run' || !stored?.order)),
+    wait: undefined,
+    skipsBreaker: passed.length > 0 && passed.every(({ failure }) => failure?.skipsBreaker),
+    isFinal: passed.length > 0
   }
 }
 
@@ -92,10 +104,12 @@ function warnAboutRetry({ journal, unsaved, failed, hasRunStep }: StepRunner, pa
   for (const call of passed) {
     if (isPermanent(call) && call.kind === 'call') {
       const problem = `the outcome of ${call.label} is final, because a step has started since`
-      journal.warn(`${problem}; a retry will not reopen it, unless it has discardSteps`)
+      journal.warn(`${problem}; a retry will not reopen it, unless it has discardSteps or its name in steps`)
     } else if (isPermanent(call)) {
       if (!hasRunStep && journal.job.retryCount > 0)
-        journal.warn(`the outcome of ${call.label} is final; only a retry with discardSteps repeats it`)
+        journal.warn(
+          `the outcome of ${call.label} is final; only a retry with discardSteps repeats it, or one with its name in steps`
+        )
     } else if (call.failure?.replayed?.hasClass === false) {
       journal.warn(
         `the stored error of ${call.label} was passed on without its exact classes; add them to the option errors`

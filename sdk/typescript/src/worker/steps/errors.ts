@@ -22,6 +22,16 @@ export class SuspendedError extends Error {
   override readonly name: string = 'SuspendedError'
 }
 
+/** What a workflow catches in place of an error whose class is not in its option `errors`. It has that error's fields. */
+export class StepError extends Error {
+  static {
+    shareBetweenCopies(this, 'StepError')
+  }
+}
+
+/** @internal A workflow has not repeated its stored steps. The server lets the job wait for another release. */
+export class Departure extends TerminalError {}
+
 /** A wait has timed out. Unless the handler catches it, the job fails for good. */
 export class SignalTimeoutError extends TerminalError {
   static {

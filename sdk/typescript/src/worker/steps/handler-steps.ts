@@ -9,14 +9,15 @@ import type { CallOptions, Steps, WaitOptions, Waits } from '../../wire/step-typ
 import type { Origin } from '../chunks.js'
 import type { StepFailure } from '../settlement.js'
 import type { Call } from './call.js'
-import { checked, checkStepOptions, childrenOf, sleepForMs, sleepMs, sleepUntilMs, waitMs } from './checks.js'
+import { checked, childrenOf, sleepForMs, sleepMs, sleepUntilMs, waitMs } from './checks.js'
 import { endReturned, endThrown } from './ending.js'
 import { InferredRules } from './inferred/rules.js'
 import { Race } from './race.js'
 import { enclosingStep, isInStep, RunSteps } from './run-step.js'
 import { StepRunner } from './runner.js'
 import { changesOf, restore, snapshot, UNCHANGED, unstorablePath } from './snapshot.js'
-import type { Journal, StepKey, StepSettings, StoredJournal, StoredStep, Write } from './types.js'
+import { StrictRules } from './strict/rules.js'
+import type { Journal, StepKey, StepSettings, StoredJournal, StoredStep, WorkflowSettings, Write } from './types.js'
 import { WaitSteps } from './waits.js'
 
 const EMPTY: StoredJournal = { steps: [] }
@@ -25,6 +26,8 @@ const EMPTY: StoredJournal = { steps: [] }
 type UntypedCall = (name: string, jobs: unknown, options?: CallOptions) => Promise<never>
 /** Checks a call's arguments, and returns the function that executes it. */
 type Prepare = (call: Call, parts: Parts) => () => Promise<void>
+
+type OpenJournal = (workflow?: WorkflowSettings) => Journal
 
 interface Parts {
   runner: StepRunner
@@ -48,10 +51,10 @@ export function isInHandler(): boolean {
 export class HandlerSteps {
   readonly calls = {
     step: (name, run, options = {}) =>
-      this.#call('run', name, false, (call, { runs }) => {
+      this.#call('run', name, false, (call, { runner, runs }) => {
         checkFunction('run', run)
-        checkStepOptions(options)
-        return () => runs.work(call, run, options)
+        const complete = runner.rules.optionsOf(options)
+        return () => runs.work(call, run, complete)
       }),
     sleepFor: (name, durationMs) => this.#sleep(name, false, () => sleepForMs(durationMs)),
     sleepUntil: (name, time) => this.#sleep(name, false, () => sleepUntilMs(time)),
@@ -64,7 +67,7 @@ export class HandlerSteps {
   } as Steps & Waits & Record<'call' | 'callAll', UntypedCall>
   /** Set when the handler has thrown. */
   failure: StepFailure | undefined
-  readonly #openJournal: () => Journal
+  readonly #openJournal: OpenJournal
   readonly #stored: StoredJournal
   /** The input before and after parsing, as snapshots, because the schema and the handler can mutate it. */
   #input: { given: unknown; parsed: unknown } | undefined
@@ -75,7 +78,7 @@ export class HandlerSteps {
   /** Ends `run`. It is unset once the handler has ended or was left behind. */
   #resolve: ((result: unknown) => void) | undefined
 
-  constructor(openJournal: () => Journal, stored = EMPTY) {
+  constructor(openJournal: OpenJournal, stored = EMPTY) {
     this.#openJournal = openJournal
     this.#stored = stored
   }
@@ -97,6 +100,22 @@ export class HandlerSteps {
   /** Applies a task's options. It must precede the handler's first call. */
   configure(settings: StepSettings | undefined): void {
     this.#settings = settings
+  }
+
+  /** Calls a workflow's own code. From here on, ending without the stored steps is a departure. */
+  enterWorkflow(handler: () => unknown): unknown {
+    const { runner } = this.#open()
+    try {
+      ;(runner.rules as StrictRules).checkJournal(this.#stored.steps)
+    } catch (departure) {
+      throw runner.halt(departure)
+    }
+    return handler()
+  }
+
+  /** Resolves once the handler may complete its job, or has departed. Returns no promise if it need not wait. */
+  untilAllAsked(): Promise<void> | undefined {
+    return this.#parts?.runner.untilAllAsked()
   }
 
   /** Runs the handler, and returns its result. A suspension resolves with none, and need not wait for the handler. */
@@ -184,7 +203,9 @@ export class HandlerSteps {
   #open(): Parts {
     if (this.#parts) return this.#parts
     const leave = () => this.#end({ status: 'fulfilled', value: undefined })
-    const runner = new StepRunner(this.#openJournal(), this.#stored, this.#settings ?? {}, InferredRules, leave)
+    const settings = this.#settings ?? {}
+    const rules = settings.workflow ? StrictRules : InferredRules
+    const runner = new StepRunner(this.#openJournal(settings.workflow), this.#stored, settings, rules, leave)
     runner.unsaved.addInput(this.#inputWrite())
     this.#parts = { runner, runs: new RunSteps(runner), waits: new WaitSteps(runner) }
     return this.#parts
@@ -195,6 +216,7 @@ export class HandlerSteps {
     const check = (call: Call) => {
       checkName(name)
       parts.runs.refuseNested()
+      parts.runner.rules.checkCall?.(call)
       return prepare(call, parts)
     }
     return parts.runner.call(kind, name, unwinds, (call) => checked(name, () => check(call), kind))
@@ -230,7 +252,7 @@ export class HandlerSteps {
         throw invalidField('branches', branches, 'an array or object of one or more promises')
       })
     }
-    runner.rules.noteFeature('race')
+    runner.rules.noteFeature?.('race')
     const keys = Array.isArray(branches) ? undefined : Object.keys(branches as object)
     const warn = (index: number) => {
       if (!runner.hasAdvanced && !runner.hasRunStep) return
@@ -242,6 +264,10 @@ export class HandlerSteps {
 
   #onEnd(outcome: PromiseSettledResult<unknown>): void {
     const runner = this.#parts?.runner
+    if (runner) runner.ending = outcome
+    // A slow branch can still ask for its stored step.
+    const asking = runner?.untilAllAsked()
+    if (asking) return void asking.then(() => this.#end(outcome))
     if (runner?.state.name === 'suspended') {
       const { suspension } = runner.state
       const reason: unknown = outcome.status === 'rejected' && outcome.reason
@@ -264,6 +290,7 @@ export class HandlerSteps {
     if (!runner) throw (outcome as PromiseRejectedResult).reason
     const passed = outcome.status === 'rejected' ? runner.rules.passedOn(outcome.reason) : []
     const last = runner.sequence.current
+    const missing = runner.history.missingAfter(0)
     const open = await runner.drain(outcome.status === 'fulfilled', passed)
     const { state, journal } = runner
     if (state.name === 'halted' && !state.yieldsToStepError) throw state.reason
@@ -276,6 +303,7 @@ export class HandlerSteps {
     if (state.name === 'suspended' && passed.length === 0) return undefined
     if (outcome.status === 'fulfilled') {
       this.#parts?.waits.warnOfUnawaited()
+      if (missing) runner.rules.onMissing(missing)
       await endReturned(runner, open)
       return outcome.value
     }

@@ -18,21 +18,20 @@ export class History {
   readonly #series = new Map<string, Series>()
   readonly #byNumber = new Map<number, StoredStep>()
   readonly #calls = new Map<StoredStep, Call>()
-  /** The outcomes that the handler should ask for, the earliest last. */
+  /** The steps that the handler should ask for, the earliest last. */
   readonly #expected: StoredStep[]
   readonly #lastUnorderedStart: number
   readonly #callCount: number
 
-  constructor(steps: StoredStep[]) {
+  constructor(steps: StoredStep[], expectsEveryStep: boolean) {
     for (const step of steps) {
       this.#seriesOf(step).steps.set(step.occurrence, step)
       this.#byNumber.set(step.number, step)
     }
-    // A step that reacted to a failure is not expected once that is retried, since the retry can take another path.
-    this.#expected = steps.filter((step) => step.order && !step.superseded && !this.#retriedCause(step))
-    this.#expected.sort((a, b) => currentOrder(b) - currentOrder(a))
-    this.#callCount = steps.filter(({ kind }) => kind !== 'signal').length
     this.lastOrder = Math.max(0, ...steps.map(({ order }) => order ?? 0))
+    this.#expected = steps.filter((step) => (expectsEveryStep ? this.#isRequired(step) : this.#isReplayed(step)))
+    this.#expected.sort((a, b) => this.dueOrder(b) - this.dueOrder(a) || b.number - a.number)
+    this.#callCount = steps.filter(({ kind }) => kind !== 'signal').length
     const unordered = steps.filter((step) => step.order === undefined && step.kind !== 'signal' && !step.error)
     this.#lastUnorderedStart = Math.max(
       ...unordered.map(({ startTime, endTime, kind }) => Number(kind === 'run' ? endTime : startTime))
@@ -44,10 +43,15 @@ export class History {
     return this.#calls.size < this.#callCount
   }
 
-  /** Returns the order of the first outcome after `last` that the handler has yet to ask for. */
-  missingAfter(last: number): number | undefined {
+  /** Returns the first step after the order `last` that the handler has yet to ask for. */
+  missingAfter(last: number): StoredStep | undefined {
     while (this.#calls.has(this.#expected.at(-1) as StoredStep)) this.#expected.pop()
-    return this.#expected.findLast((step) => currentOrder(step) > last && !this.#calls.has(step))?.order
+    return this.#expected.findLast((step) => this.dueOrder(step) > last && !this.#calls.has(step))
+  }
+
+  /** Returns the order by which the handler must have asked for a step. One without its own precedes all new outcomes. */
+  dueOrder({ order, superseded }: StoredStep): number {
+    return order && !superseded ? order : this.lastOrder + 0.5
   }
 
   /** Returns whether a stored reaction to this call's failure has not been called again. */
@@ -93,6 +97,16 @@ export class History {
     call.assignOccurrence(occurrence, steps.get(occurrence))
     if (call.stored) this.#calls.set(call.stored, call)
     return true
+  }
+
+  /** A step that reacted to a failure is not replayed once that is retried, since the retry can take another path. */
+  #isReplayed(step: StoredStep): boolean {
+    return Boolean(step.order) && !step.superseded && !this.#retriedCause(step)
+  }
+
+  /** Nothing depends on the loser of a race, and a wait that is repeated has a later step in its place. */
+  #isRequired(step: StoredStep): boolean {
+    return step.kind !== 'signal' && !step.optional && step.state !== 'cancelled' && this.find(step) === step
   }
 
   #reservedFor(step: StoredStep | undefined): StoredStep | undefined {

@@ -7,7 +7,8 @@ import { checkDecoded } from '../../codec/bodies.js'
 import { TRY_TIMEOUT_MS } from '../../http/retry.js'
 import { duration, fromWire } from '../../wire/convert.js'
 import type { JobStepResult } from '../../wire/generated.js'
-import type { ActiveJob } from '../../wire/types.js'
+import type { ActiveJob, WorkflowVersion } from '../../wire/types.js'
+import { announceRetry } from '../announcer.js'
 import { type Attempt } from '../attempt.js'
 import type { StepSource } from '../chunks.js'
 import { holdOf, SnoozeError } from '../delays.js'
@@ -15,8 +16,9 @@ import type { Lease } from '../lease.js'
 import { rejection } from '../native-kind.js'
 import { noteOutageRefusal } from '../outage.js'
 import type { Session } from '../session.js'
-import type { Settlement, StepFailure } from '../settlement.js'
-import { refusal } from './checks.js'
+import type { FailedTry, Settlement, StepFailure } from '../settlement.js'
+import { refusal, WORKFLOW_HINT } from './checks.js'
+import { Departure } from './errors.js'
 import type { ChildStore, Journal, StepKey, StoredJournal, StoredStep, Write } from './types.js'
 
 /** The HTTP statuses that refuse a step for good: a retry of the job could not store it either. */
@@ -28,12 +30,20 @@ export class LeaseJournal implements Journal {
   readonly scope: string
   readonly job: ActiveJob
   readonly children: ChildStore
+  /** Goes with each new step, so that the job is marked with its first. */
+  readonly workflow: WorkflowVersion | undefined
   readonly #session: Session
   readonly #attempt: Attempt<ActiveJob>
   readonly #lease: Lease<ActiveJob>
   readonly #warnings = new Set<string>()
 
-  constructor(session: Session, attempt: Attempt<ActiveJob>, childrenOf: (journal: LeaseJournal) => ChildStore) {
+  constructor(
+    session: Session,
+    attempt: Attempt<ActiveJob>,
+    childrenOf: (journal: LeaseJournal) => ChildStore,
+    workflow?: WorkflowVersion
+  ) {
+    this.workflow = workflow && { name: workflow.name, version: workflow.version }
     this.#session = session
     this.#attempt = attempt
     this.#lease = attempt.leases[0] as Lease<ActiveJob>
@@ -115,7 +125,10 @@ export class LeaseJournal implements Journal {
   }
 
   decide(reason: unknown, release?: Partial<Settlement>): void {
-    this.#attempt.decide(release ? { verb: 'release', ...release } : rejection(reason), reason)
+    if (release) return this.#attempt.decide({ verb: 'release', ...release }, reason)
+    const settlement = rejection(reason)
+    const hasDeparted = reason instanceof Departure
+    this.#attempt.decide(hasDeparted ? { ...settlement, verb: 'fail', hasDeparted } : settlement, reason)
   }
 
   blame(reason: unknown, stepFailure: StepFailure): void {
@@ -159,12 +172,23 @@ export class LeaseJournal implements Journal {
     this.#attempt.report(new MillpondError('invalid_state', `job ${id}: ${message}`, { value: id }))
   }
 
+  flag(message: string): void {
+    const text = `${message}${WORKFLOW_HINT}`
+    if (!this.#warnings.has(text)) this.#lease.reporter?.flag(text)
+    this.warn(text)
+  }
+
+  announceRetry(failed: FailedTry): void {
+    announceRetry(this.#attempt.owner, this.job, failed)
+  }
+
   async #send({ resultJson, durationMs, retryDelayMs, ...fields }: Write): Promise<StoredStep | undefined> {
     const head = JSON.stringify({
       id: this.job.id,
       lease_generation: this.job.leaseGeneration,
       duration: durationMs === undefined ? undefined : duration('duration', durationMs),
       retry_delay: retryDelayMs === undefined ? undefined : duration('retryDelayMs', retryDelayMs),
+      workflow: fields.number === undefined && fields.kind !== 'input' ? this.workflow : undefined,
       ...fields
     })
     const body = `${wellFormedJson(head).slice(0, -1)}${resultJson === undefined ? '' : `,"result":${resultJson}`}}`

@@ -4,8 +4,8 @@ import { now } from '../../base/clock.js'
 import { invalidField, MillpondError } from '../../base/errors.js'
 import type { StepSource } from '../chunks.js'
 import type { StepName } from '../surrogates.js'
-import { resultJson } from './checks.js'
-import type { ChildOutcome, Children, ChildStore, Journal, StepKey, StoredStep, Write } from './types.js'
+import { resultJson, WORKFLOW_HINT } from './checks.js'
+import type { ChildOutcome, Children, ChildStore, Journal, StepKey, StoredJournal, StoredStep, Write } from './types.js'
 
 const CALL_MS = 60_000
 
@@ -27,7 +27,7 @@ export class LocalJournal implements Journal {
   readonly children: ChildStore = {
     send: (key, children) => this.#call(key, children),
     read: ({ number }, filter) => [
-      this.#outcomes.get(number)?.filter(({ state }) => !filter || state !== 'completed') ?? []
+      structuredClone(this.#outcomes.get(number)?.filter(({ state }) => !filter || state !== 'completed') ?? [])
     ]
   }
   readonly #stream: StepStream
@@ -41,7 +41,7 @@ export class LocalJournal implements Journal {
   /** The first wait for each name in `signals` gets that data. */
   constructor(
     scope: string,
-    queue: string,
+    job: Journal['job'],
     signals: Record<string, unknown>,
     runChildren: RunChildren,
     stream: StepStream
@@ -51,18 +51,31 @@ export class LocalJournal implements Journal {
     this.scope = scope
     this.#runChildren = runChildren
     this.#stream = stream
-    this.job = { queue, retryCount: 0 }
+    this.job = job
     this.#signals = new Map(Object.entries(signals))
+  }
+
+  /** Returns a copy of the steps, for a replay. */
+  load(): StoredJournal {
+    return { steps: structuredClone(this.#steps) }
   }
 
   store(write: Write): Promise<StoredStep> {
     this.#stream.endStep(write)
     const step = this.#steps[write.number ?? -1] ?? this.#create(write)
+    if (write.number !== undefined && write.order) {
+      step.order = write.order
+      step.replay = write.replay ?? step.replay
+    }
+    if (write.refuse_signal !== undefined) {
+      step.state = 'pending'
+      step.signalTime = undefined
+    }
     if (step.state === 'pending' && Number(step.deadline) <= now() + this.#offsetMs) timeOut(step)
     if (write.cancel && step.signalTime) this.#signals.set(step.name, step.result)
     // The children of a call have already run, and must not run again if it is awaited later.
     if (write.cancel && !step.call) Object.assign(step, { state: 'cancelled', superseded: true })
-    return Promise.resolve({ ...step })
+    return Promise.resolve(structuredClone(step))
   }
 
   skipTime(numbers: number[]): void {
@@ -91,6 +104,10 @@ export class LocalJournal implements Journal {
     process.emitWarning(`task ${this.job.queue}: ${message}`)
   }
 
+  flag(message: string): void {
+    this.warn(`${message}${WORKFLOW_HINT}`)
+  }
+
   throwIfEnded(): void {}
   decide(): void {}
   undecide(): void {}
@@ -99,14 +116,15 @@ export class LocalJournal implements Journal {
   async wake(): Promise<void> {}
 
   async #call({ kind, name, occurrence }: StepKey, children: Children): Promise<StoredStep> {
-    const step = this.#create({ kind, name, occurrence })
+    const step = this.#create({ kind, name, occurrence, order: 0, replay: { digests: children.digests } })
     const outcomes = await this.#runChildren(name, children)
     // The call ends later, so that a signal from the test wins a race against it, however quick the children are.
     step.endTime = new Date(now() + this.#offsetMs + CALL_MS)
+    const total = children.jobs.length
     if (outcomes === 'timed_out') {
       step.state = outcomes
+      step.call = { total, started: total, completed: 0, failed: 0 }
     } else {
-      const total = outcomes.length
       const completed = outcomes.filter(({ state }) => state === 'completed').length
       step.state = completed === total ? 'completed' : 'failed'
       step.call = { total, started: total, completed, failed: total - completed }
@@ -119,9 +137,10 @@ export class LocalJournal implements Journal {
     const { kind, name, durationMs, error } = write
     const startTime = new Date(now() + this.#offsetMs)
     const step = {
-      ...write,
+      ...structuredClone(write),
       number: this.#steps.length,
       state: error ? 'failed' : 'completed',
+      superseded: write.retry,
       startTime
     } as StoredStep
     let json = write.resultJson
@@ -131,6 +150,8 @@ export class LocalJournal implements Journal {
       step.signalTime = startTime
     } else if (kind !== 'run') {
       step.state = 'pending'
+    }
+    if (kind !== 'run') {
       const cancelled = this.#steps.findLast(
         (each) => each.kind === kind && each.name === name && each.occurrence === step.occurrence
       )

@@ -5,10 +5,10 @@ import { createHash } from 'node:crypto'
 
 import { now } from '../../base/clock.js'
 import { TerminalError } from '../../base/errors.js'
-import type { StepContext, StepOptions } from '../../wire/step-types.js'
+import type { StepContext, WorkflowStepOptions } from '../../wire/step-types.js'
 import { RetryAfterError, SnoozeError } from '../delays.js'
 import type { Call, Outcome } from './call.js'
-import { checked, needsNewerServer, resultJson, shownError } from './checks.js'
+import { needsNewerServer, shownError } from './checks.js'
 import type { IdempotencyKey } from './rules.js'
 import type { StepRunner } from './runner.js'
 import type { StoredStep, Write } from './types.js'
@@ -46,7 +46,7 @@ export function isInStep(): boolean {
 interface Step {
   call: Call
   run: (step: StepContext) => unknown
-  options: StepOptions
+  options: WorkflowStepOptions
   key: IdempotencyKey
   /** Whether this or an earlier try has read that key, so that a service may have acted on it. */
   hasReadKey: boolean
@@ -67,18 +67,19 @@ export class RunSteps {
       throw new Error(`it was called inside step ${JSON.stringify(outer.name)}; call it from the handler`)
   }
 
-  async work(call: Call, run: Step['run'], options: StepOptions): Promise<void> {
+  async work(call: Call, run: Step['run'], options: WorkflowStepOptions): Promise<void> {
     const runner = this.#runner
-    if (options.retries !== undefined) runner.rules.noteFeature('retries')
+    if (options.retries !== undefined) runner.rules.noteFeature?.('retries')
     call.whenLost(() => runner.sequence.schedule())
     const key = runner.rules.keyOf(call, options)
-    const hasReadKey = call.stored?.replay?.readKey === true || key.wasRead
+    const hasReadKey = call.stored?.replay?.readKey === true || key.wasRead === true
     const step = { call, run, options, key, hasReadKey, skipsBreaker: options.circuitBreaker === false }
     const order = runner.history.orderOf(call.stored)
     if (order !== undefined) {
       runner.sequence.replay(call, order)
-      return this.#deliver(step, runner.rules.restore(call, call.stored as StoredStep))
+      return this.#deliver(step, runner.rules.restore(call, call.stored as StoredStep, options))
     }
+    if (runner.rules.holdsFailures && call.stored?.final) return this.#deliverHeld(step)
     // A new step waits for the end of the replay, which can show that it has lost a race.
     if (runner.isReplaying) await runner.postpone(call)
     await this.#tryUntilEnded(step)
@@ -92,19 +93,19 @@ export class RunSteps {
       if (call.stored?.state === 'pending') await runner.park(call)
       if (call.hasLostRace) await runner.untilAwaited(call)
       if (runner.dropIfLate(call, isRetry)) return
-      key.checkBeforeSave()
+      key.checkBeforeSave?.()
       if (runner.rules.mustStop) return runner.decline(call)
       const saving = runner.unsaved.save()
       if (saving) await saving
       if (runner.dropIfLate(call, isRetry)) return
-      key.checkAfterSave()
+      key.checkAfterSave?.()
       runner.throwIfHalted()
-      if (isRetry) runner.rules.warnIfSuspect(call)
+      if (isRetry) runner.rules.warnIfSuspect?.(call)
     } while ((await this.#try(step)) === 'retrying')
   }
 
   async #try(step: Step): Promise<'ended' | 'retrying'> {
-    const { call } = step
+    const { call, options } = step
     const { journal, rules, sequence } = this.#runner
     const after = call.after?.stored?.number
     const startedAt = now()
@@ -115,13 +116,12 @@ export class RunSteps {
       return this.#fail(step, error, now() - startedAt)
     }
     const durationMs = now() - startedAt
-    const json = checked(call.name, () => resultJson(result))
-    const description = rules.describeResult(result)
+    const { json, replay: description } = rules.describeResult(call, result, options)
     const replay = after === undefined && !description ? undefined : { after, ...description }
     const order = await sequence.arrive(call)
     const stored = (await journal.store(call.write({ durationMs, resultJson: json, order, replay }))) as StoredStep
     call.noteStored({ replay, ...stored })
-    this.#deliver(step, rules.restore(call, call.stored as StoredStep))
+    this.#deliver(step, rules.restore(call, call.stored as StoredStep, options))
     return 'ended'
   }
 
@@ -131,7 +131,7 @@ export class RunSteps {
     const context = {
       get idempotencyKey() {
         step.hasReadKey = true
-        key.noteRead()
+        key.noteRead?.()
         return createHash('sha256').update(`${journal.scope}/${key.occurrence}/${call.name}`).digest('hex').slice(0, 32)
       }
     }
@@ -144,7 +144,7 @@ export class RunSteps {
       try: (call.stored?.tries ?? 0) + 1
     }
     try {
-      return await enclosing.run(scope, run, context)
+      return await enclosing.run(scope, async () => await run(context))
     } catch (error) {
       if (step.options.discardFailedChunks)
         journal.discardChunks({ name: scope.name, occurrence: scope.occurrence, try: scope.try })
@@ -174,30 +174,60 @@ export class RunSteps {
       this.#deliver(step, { error }, { ...write, order: await sequence.arrive(call) })
     } else if (error instanceof SnoozeError) {
       this.#runner.decline(call, error)
-    } else if (options.retries === 0 || error instanceof TerminalError || settings.mayRetry?.(error) === false) {
+    } else if (error instanceof TerminalError || settings.mayRetry?.(error) === false) {
+      return this.#failFinally(step, error, write)
+    } else if (options.retries === 0 && !rules.holdsFailures) {
+      // A task's fallback follows at once, even in an outage.
       return this.#failFinally(step, error, write)
     } else {
-      const retryDelayMs = error instanceof RetryAfterError ? error.delayMs : options.retryDelayMs
+      const retryDelayMs = this.#retryDelayMs(step, error)
       if (tries - (call.stored?.triesRefunded ?? 0) > options.retries)
         return this.#failFinally(step, error, { ...write, exhausted: true, retryDelayMs })
       // The server takes an undelayed retry with `replay` for a step without retries, which no breaker counts.
       await this.#storeTry(call, { ...write, replay: undefined, retry: true, retryDelayMs })
-      return 'retrying'
+      return this.#retry(write, error)
     }
     return 'ended'
   }
 
+  #retryDelayMs({ options }: Step, error: unknown): number | undefined {
+    if (this.#runner.settings.workflow?.isUnderTest) return 0
+    return error instanceof RetryAfterError ? error.delayMs : options.retryDelayMs
+  }
+
+  /** A workflow's retries take the place of the job's, so listeners hear of them. */
+  #retry({ name, tries = 1, durationMs = 0 }: Write, error: unknown): 'retrying' {
+    const { journal, settings } = this.#runner
+    if (settings.workflow) journal.announceRetry?.({ name, tries, error, durationMs, isLogged: settings.logFailures })
+    return 'retrying'
+  }
+
   async #failFinally(step: Step, error: unknown, write: Write): Promise<'ended' | 'retrying'> {
     const { call } = step
-    const { sequence } = this.#runner
-    await this.#storeTry(call, { ...write, final: true, order: await sequence.arrive(call) })
+    const { rules, sequence } = this.#runner
+    await this.#storeTry(call, { ...write, final: true, order: rules.holdsFailures ? 0 : await sequence.arrive(call) })
     if (write.exhausted && !call.stored?.final) {
       // An open circuit breaker has refunded the try, so later outcomes must not wait for this one.
       sequence.remove(call)
-      return 'retrying'
+      return this.#retry(write, error)
     }
-    this.#deliver(step, { error })
+    if (rules.holdsFailures) {
+      call.noteStored({ replay: write.replay, ...(call.stored as StoredStep) })
+      await this.#deliverHeld(step)
+    } else {
+      this.#deliver(step, { error })
+    }
     return 'ended'
+  }
+
+  /** Delivers a stored failure that no run has received. Its receipt is saved once something can depend on it. */
+  async #deliverHeld(step: Step): Promise<void> {
+    const { call, options } = step
+    const { rules, sequence } = this.#runner
+    await this.#runner.hold(call)
+    const stored = call.stored as StoredStep
+    const receipt = call.write({ number: stored.number, order: sequence.append(call) })
+    this.#deliver(step, rules.restore(call, stored, options), receipt)
   }
 
   async #storeTry(call: Call, write: Write): Promise<void> {
@@ -207,6 +237,6 @@ export class RunSteps {
 
   #deliver({ call, key, hasReadKey, skipsBreaker }: Step, outcome: Outcome, write?: Write): void {
     if ('value' in outcome) this.#runner.deliver(call, outcome)
-    else this.#runner.deliver(call, { ...outcome, skipsBreaker }, write, () => key.noteFailure(hasReadKey))
+    else this.#runner.deliver(call, { ...outcome, skipsBreaker }, write, () => key.noteFailure?.(hasReadKey))
   }
 }

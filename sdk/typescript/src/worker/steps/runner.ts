@@ -5,17 +5,18 @@ import { AsyncResource } from 'node:async_hooks'
 import { clearTimeout, setImmediate, setTimeout } from '../../base/clock.js'
 import { hasCode, MillpondError } from '../../base/errors.js'
 import { Call, numbersOf, type Outcome } from './call.js'
+import { HeldFailures } from './held.js'
 import { History } from './history.js'
 import { Parked } from './parked.js'
 import type { StepRules } from './rules.js'
 import { Sequence } from './sequence.js'
+import { hasSiblings } from './siblings.js'
 import { ignoreUnhandledSuspensions, RECHECK_MS, Suspension } from './suspension.js'
-import type { Journal, StepKey, StepSettings, StoredJournal, Write } from './types.js'
+import type { Journal, StepKey, StepSettings, StoredJournal, StoredStep, Write } from './types.js'
 import { Unsaved } from './unsaved.js'
 
 /** After this many refused calls, further ones never settle, or a loop that catches every error would spin. */
 const REFUSED_CALLS_MAX = 10
-const REPLAY_GRACE_MS = 2000
 /** How long a suspension waits after an outcome, so that the branch that received it can make a quick query. */
 const BRANCH_LINGER_MS = 50
 /** The largest share of an attempt's remaining time for which an idle handler keeps its worker. */
@@ -27,7 +28,7 @@ type RunnerState =
   | { name: 'suspended'; suspension: Suspension }
   | { name: 'halted'; reason: unknown; yieldsToStepError: boolean }
 
-type RulesClass = new (runner: StepRunner) => StepRules
+type RulesClass = new (runner: StepRunner, steps: StoredStep[]) => StepRules
 
 export class StepRunner {
   readonly journal: Journal
@@ -41,8 +42,13 @@ export class StepRunner {
   readonly failed: Call[] = []
   /** The call that threw each error, or returned it among the results of a `settled` call. */
   readonly callsByError = new Map<unknown, Call>()
+  /** How long an idle handler keeps its worker, because a branch was still busy in an earlier run. */
+  readonly lingerMs: number
+  /** How the handler has ended, from the moment that it has. */
+  ending: PromiseSettledResult<unknown> | undefined
   isReplaying: boolean
   hasRunStep = false
+  hasEndedStep = false
   /** Whether this run has done anything besides replaying outcomes and receiving those of failed waits. */
   hasAdvanced = false
   /** The `position` of each call whose outcome the handler has received. */
@@ -53,7 +59,6 @@ export class StepRunner {
   /** `threw_replayed`: the handler has passed on a failure that an earlier run stored. */
   #handlerState: 'running' | 'returned' | 'threw' | 'threw_replayed' = 'running'
   #lastDelivered: Call | undefined
-  readonly #lingerMs: number
   /** Ends the attempt without waiting for its handler. */
   readonly #leave: () => void
   /** The calls whose function is running, or whose outcome is being stored or delivered. */
@@ -62,6 +67,9 @@ export class StepRunner {
   readonly #unnumbered = new Map<Call, () => void>()
   /** The calls that go on once nothing is left to replay. */
   readonly #postponed = new Map<Call, () => void>()
+  readonly #held = new HeldFailures()
+  /** These resume the callers of `untilAllAsked`. */
+  #onAllAsked: (() => void)[] = []
   /** The calls that go on once something awaits them. */
   readonly #dormant = new Map<Call, () => void>()
   /** The steps that are left to the next run, each with its `SnoozeError` unless the worker is stopping. */
@@ -79,19 +87,21 @@ export class StepRunner {
   constructor(journal: Journal, stored: StoredJournal, settings: StepSettings, Rules: RulesClass, leave: () => void) {
     this.journal = journal
     this.settings = settings
-    this.#lingerMs = stored.lingerMs ?? 0
+    this.lingerMs = stored.lingerMs ?? 0
     this.#leave = leave
     this.isReplaying = stored.steps.length > 0
-    this.history = new History(stored.steps)
+    this.rules = new Rules(this, stored.steps)
+    this.history = new History(stored.steps, this.rules.expectsEveryStep)
     this.sequence = new Sequence(this.history, {
-      onTick: () => this.#numberCalls(),
+      onTick: () => this.#onTick(),
       onEmpty: () => this.#onEmpty(),
-      graceMs: () => Math.min(Math.max(REPLAY_GRACE_MS, this.#lingerMs), journal.remainingMs / 4)
+      graceMs: () => this.rules.graceMs,
+      onOverdue: (missing, isBlocking) => this.#onOverdue(missing, isBlocking),
+      onSkipped: (missing) => this.rules.onMissing(missing)
     })
     this.unsaved = new Unsaved(journal)
     this.parked = new Parked(journal, this.sequence)
-    this.rules = new Rules(this)
-    if (settings.signals) this.rules.noteFeature('signals')
+    if (settings.signals) this.rules.noteFeature?.('signals')
   }
 
   get state(): RunnerState {
@@ -111,8 +121,18 @@ export class StepRunner {
     return this.isReplaying || this.history.hasUncalled
   }
 
+  /** The first call that waits for the end of the replay. */
+  get waitingCall(): Call | undefined {
+    return [...this.#postponed.keys()].find(({ stored }) => !stored)
+  }
+
   get hasThrown(): boolean {
     return this.#handlerState === 'threw' || this.#handlerState === 'threw_replayed'
+  }
+
+  /** Whether the runner has halted without telling the handler, whose promises stay pending. */
+  get #isAbandoned(): boolean {
+    return this.#state.name === 'halted' && !this.rules.unwindsOnHalt
   }
 
   get #acceptsCalls(): boolean {
@@ -127,9 +147,14 @@ export class StepRunner {
   call(kind: StepKey['kind'], name: string, unwinds: boolean, prepare: (call: Call) => () => Promise<void>) {
     const call = new Call(kind, name, unwinds, this.#onAwaited)
     if (!this.#acceptsCalls) return this.#refuse(call)
-    call.place(this.sequence.current, this.#lastDelivered, this.sequence.position)
+    // Where every failure is final, no retry undoes the steps that have reacted to one.
+    call.place(
+      this.rules.holdsFailures ? undefined : this.sequence.current,
+      this.#lastDelivered,
+      this.sequence.position
+    )
     this.unsaved.noteDependent()
-    if (kind !== 'run') this.rules.noteFeature(unwinds ? 'unwinding_wait' : 'wait')
+    if (kind !== 'run') this.rules.noteFeature?.(unwinds ? 'unwinding_wait' : 'wait')
     try {
       this.journal.throwIfEnded()
       const work = prepare(call)
@@ -137,7 +162,7 @@ export class StepRunner {
       if (this.history.claim(call)) start()
       else this.#unnumbered.set(call, AsyncResource.bind(start))
     } catch (error) {
-      call.reject(this.halt(error))
+      this.#haltAt(call, error)
     }
     return call.promise
   }
@@ -150,13 +175,15 @@ export class StepRunner {
       this.#lastDelivered = call
       this.#active.delete(call)
       this.deliveredPositions.add(call.position)
-      if ('error' in outcome && outcome.halts) return call.reject(this.halt(outcome.error))
+      if ('error' in outcome && outcome.halts) return this.#haltAt(call, outcome.error)
+      if (this.#isAbandoned) return
       if (write) this.unsaved.add(call, write)
       if (call.isSleepOrWait) this.lastWaitPosition = Math.max(this.lastWaitPosition, call.position)
       for (const error of 'value' in outcome ? (outcome.errors ?? []) : [outcome.error])
         this.callsByError.set(error, call)
       if ('value' in outcome) return call.resolve(outcome.value)
       this.failed.push(call)
+      if (call.kind === 'run') this.#held.noteReceived(this.sequence.position)
       call.fail(outcome)
     })
   }
@@ -169,6 +196,18 @@ export class StepRunner {
   /** Resolves once nothing is left to replay. */
   postpone(call: Call): Promise<void> {
     return this.#pause(call, (resume) => this.#postponed.set(call, resume))
+  }
+
+  /** Resolves once no other step is running or retrying. */
+  hold(call: Call): Promise<void> {
+    return this.#pause(call, (resume) => this.#held.add(call, resume))
+  }
+
+  /** Resolves once the handler has asked for all that it must, or the runner has halted. Returns no promise if it has. */
+  untilAllAsked(): Promise<void> | undefined {
+    if (!this.rules.expectsEveryStep || !this.history.missingAfter(0)) return undefined
+    this.sequence.schedule()
+    return new Promise((resolve) => this.#onAllAsked.push(resolve))
   }
 
   /** Resolves once something awaits the call. */
@@ -188,6 +227,7 @@ export class StepRunner {
       if (call.hasLostRace && !this.journal.isWritable) this.forget(call)
       if (!this.#active.has(call)) await new Promise(() => {})
       this.hasAdvanced = true
+      this.hasEndedStep = true
     }
   }
 
@@ -224,6 +264,7 @@ export class StepRunner {
     if (hasCode(reason, 'worker_stopped')) ignoreUnhandledSuspensions(reason)
     this.#endIdle()
     this.sequence.skipMissing()
+    if (this.#isAbandoned) this.#abandon()
     return reason
   }
 
@@ -246,9 +287,10 @@ export class StepRunner {
     })
     const hasStepsLeft = [...this.#declined.keys()].some((call) => !call.hasLostRace)
     if (hasReturned && hasStepsLeft && this.#state.name === 'running') this.#suspend()
+    if (hasReturned && this.#state.name === 'running' && this.rules.mustReplay) await this.#suspendForReplay()
     if (this.#active.size > 0) this.journal.abortAtEnd()
     this.#active.clear()
-    open.push(...this.parked.clear(), ...this.#late)
+    open.push(...this.parked.clear(), ...this.#late, ...this.#held.calls)
     for (const call of open) if (call.unwinds) call.reject(handlerEnded())
     return open
   }
@@ -258,8 +300,19 @@ export class StepRunner {
     this.#activate(call)
     work().catch((error: unknown) => {
       this.forget(call)
-      call.reject(this.halt(error))
+      this.#haltAt(call, error)
     })
+  }
+
+  /** Ends the attempt of a handler that gets nothing more, once its steps in flight are stored. */
+  #abandon(): void {
+    this.#postponed.clear()
+    this.#leave()
+  }
+
+  #haltAt(call: Call, error: unknown): void {
+    this.halt(error)
+    if (this.rules.unwindsOnHalt) call.reject(error)
   }
 
   #activate(call: Call): void {
@@ -280,16 +333,25 @@ export class StepRunner {
 
   #refuse(call: Call): Promise<unknown> {
     const state = this.#state
+    if (this.#isAbandoned) return call.promise
     if (state.name === 'suspended') state.suspension.noteActivity(call.label)
     this.#refusedCalls += 1
     if (this.#refusedCalls > REFUSED_CALLS_MAX) this.#leave()
     else if (state.name === 'halted') call.reject(state.reason)
-    else if (state.name === 'running') call.reject(handlerEnded())
+    else if (state.name === 'running' && this.rules.unwindsOnHalt) call.reject(handlerEnded())
+    else if (state.name === 'running')
+      this.journal.warn(`${call.label} did not start, because ${handlerEnded().message}`)
     else if (state.suspension.unwinds || call.unwinds) call.reject(state.suspension.reason)
     return call.promise
   }
 
   readonly #onAwaited = (call: Call): void => {
+    try {
+      this.rules.checkAwaited?.(call)
+    } catch (error) {
+      // The step that awaits it must end.
+      return call.reject(this.halt(error))
+    }
     const resume = this.#dormant.get(call)
     this.#dormant.delete(call)
     if (call.isRacing && !call.hasEnded) this.unsaved.noteDependent()
@@ -297,32 +359,67 @@ export class StepRunner {
     else if (resume) resume()
     else if (this.#active.has(call)) this.#endIdle()
     this.#awaitedAt = this.sequence.position
-    if (this.parked.has(call)) this.sequence.schedule()
+    if (this.parked.has(call) || this.#held.has(call)) this.sequence.schedule()
   }
 
-  #numberCalls(): void {
+  #onTick(): void {
     for (const [call, start] of this.#unnumbered) {
       if (!this.history.claim(call)) continue
       this.#unnumbered.delete(call)
       start()
     }
+    if (this.#onAllAsked.length === 0 || this.history.missingAfter(0)) return
+    for (const resume of this.#onAllAsked) resume()
+    this.#onAllAsked = []
+  }
+
+  /** A handler that must ask for a step may be as slow as it likes, as long as nothing waits for that. */
+  #onOverdue(missing: StoredStep, blocksOutcome: boolean): boolean {
+    if (!this.rules.expectsEveryStep) return true
+    const isWaitedFor = blocksOutcome || this.#postponed.size + this.#onAllAsked.length > 0 || this.#onlyWaits()
+    try {
+      this.journal.throwIfEnded()
+      if (isWaitedFor) this.rules.onMissing(missing)
+    } catch (error) {
+      this.halt(error)
+    }
+    return false
+  }
+
+  /** Returns whether the handler awaits a call that is neither running nor ready. */
+  #onlyWaits(): boolean {
+    return [...this.parked.calls, ...this.#held.calls].some(({ isAwaited }) => isAwaited)
+  }
+
+  /** Lets a held failure go on, unless a step waits for its next try. Returns whether it has. */
+  #release(held: Call | undefined): boolean {
+    if (!held) return false
+    const tried = [...this.#postponed.keys()].filter(({ stored }) => stored)
+    const waiting = [...this.parked.calls, ...this.#declined.keys(), ...tried]
+    if (waiting.some((call) => call.kind === 'run' && !call.hasLostRace)) return false
+    // As in a replay, what the handler starts in reaction is postponed, so that the other failures come first.
+    this.isReplaying = true
+    this.#held.release(held)
+    return true
   }
 
   #onEmpty(): void {
+    if (this.isReplaying && this.#acceptsCalls && this.#release(this.#held.overdue)) return
     this.isReplaying = false
+    if (this.rules.holdsFailures && this.#postponed.size > 0) this.unsaved.noteDependent()
     for (const [call, resume] of this.#postponed)
       if (this.#handlerState === 'running' || call.kind === 'run' || call.kind === 'call') resume()
     this.#postponed.clear()
     for (const call of this.#active) if (call.state !== 'running' || !call.hasLostRace) return
-    if (this.#state.name === 'halted') {
+    if (this.#state.name === 'halted' && this.rules.unwindsOnHalt) {
       const open = [...this.parked.clear(), ...this.#declined.keys(), ...this.#unnumbered.keys()]
       for (const call of open) call.reject(this.#state.reason)
     }
     if (this.#handlerState !== 'running') return this.#onDrained?.()
-    if (this.#state.name !== 'running' || this.#idle) return
+    if (this.#state.name !== 'running' || this.#release(this.#held.calls[0]) || this.#idle) return
     if (this.#declined.size > 0) return this.#beginIdle(0)
-    if (this.#unnumbered.size === 0 && !this.parked.calls.some(({ isAwaited }) => isAwaited)) return
-    const lingerMs = Math.max(this.#lingerMs, this.#awaitedAt < this.sequence.position ? BRANCH_LINGER_MS : 0)
+    if (this.#unnumbered.size === 0 && !this.#onlyWaits()) return
+    const lingerMs = Math.max(this.lingerMs, this.#awaitedAt < this.sequence.position ? BRANCH_LINGER_MS : 0)
     this.#beginIdle(Math.min(lingerMs, this.journal.remainingMs * LINGER_SHARE_MAX))
   }
 
@@ -343,13 +440,23 @@ export class StepRunner {
     // If a timeout is all that has happened, it stays unsaved, so that a manual retry waits again.
     if (this.#idle === idle && (this.hasAdvanced || this.unsaved.hasFailureOrLoser)) await this.unsaved.save()
     const mayHaveBusyBranch =
-      this.hasAdvanced &&
-      (this.#awaitedAt < this.sequence.position || (await this.rules.hasSiblings(this.parked.calls)))
+      this.hasAdvanced && (this.#awaitedAt < this.sequence.position || (await hasSiblings(this.parked.calls)))
     if (this.#idle !== idle) return
-    if (!this.journal.skipTime) return this.#suspend(mayHaveBusyBranch ? RECHECK_MS : undefined)
-    if (this.#declined.size > 0) throw [...this.#declined.values()][0]
+    if (!this.journal.skipTime)
+      return this.#suspend(mayHaveBusyBranch ? RECHECK_MS : this.rules.signals?.recheckMs(this.parked.calls))
+    const snooze = [...this.#declined.values()].find(Boolean)
+    if (snooze) throw snooze as Error
+    if (this.#declined.size > 0) return this.#suspend()
     this.journal.skipTime(numbersOf(this.parked.calls))
     await this.parked.poll()
+  }
+
+  async #suspendForReplay(): Promise<void> {
+    await this.unsaved.save()
+    const suspension = new Suspension(this.journal, this.lingerMs, false)
+    suspension.close()
+    this.#state = { name: 'suspended', suspension }
+    this.journal.decide(suspension.reason, {})
   }
 
   #suspend(resumeAfterMs?: number): void {
@@ -357,7 +464,7 @@ export class StepRunner {
     const awaited = [...parked, ...this.#declined.keys()].filter(({ isAwaited }) => isAwaited)
     const unwound = awaited.filter((call) => call.unwinds || (call.kind === 'run' && this.rules.unwindsSteps))
     const unwinds = unwound.length > 0 || (this.#declined.size > 0 && this.rules.unwindsSteps)
-    const suspension = new Suspension(this.journal, this.#lingerMs, unwinds)
+    const suspension = new Suspension(this.journal, this.lingerMs, unwinds)
     const { reason } = suspension
     this.#state = { name: 'suspended', suspension }
     const snooze = [...this.#declined.values()].find(Boolean)

@@ -6,6 +6,7 @@
 import { clearTimeout, endOfTick, setTimeout } from '../../base/clock.js'
 import type { Call } from './call.js'
 import type { History } from './history.js'
+import type { StoredStep } from './types.js'
 
 /** A gap is a stored outcome that the handler does not ask for. After this many timeouts, no gap delays the run. */
 const GAPS_MAX = 5
@@ -24,6 +25,10 @@ export interface SequenceEvents {
   onEmpty(): void
   /** Returns how long the handler may take to ask for its next stored outcome, since it can await other things. */
   graceMs(): number
+  /** Runs when that time has passed, and returns whether to go on without the step. */
+  onOverdue(missing: StoredStep, isBlocking: boolean): boolean
+  /** Runs when the handler has gone past a stored step for good. */
+  onSkipped(missing: StoredStep): void
 }
 
 export class Sequence {
@@ -69,6 +74,13 @@ export class Sequence {
     return new Promise((resolve) => this.#arrivals.set(call, resolve))
   }
 
+  /** Gives a new outcome its place at once, ahead of any that a request in flight may reveal. */
+  append(call: Call): number {
+    this.#lastOrder += 1
+    this.replay(call, this.#lastOrder)
+    return this.#lastOrder
+  }
+
   /** Calls `deliver` in the call's turn, unless it has been removed. */
   offer(call: Call, deliver: () => void): void {
     const turn = this.#turnOf.get(call)
@@ -111,11 +123,12 @@ export class Sequence {
     this.current = undefined
     this.#events.onTick()
     const firstOrder = this.#turns[0]?.order ?? Infinity
-    const missingOrder = this.#history.missingAfter(this.#passedOrder) ?? Infinity
+    const missing = this.#history.missingAfter(this.#passedOrder)
+    const missingOrder = missing ? this.#history.dueOrder(missing) : Infinity
     const hasGap = missingOrder < firstOrder && !this.#overdue?.letsOnePass
     if (this.#holds === 0 && (hasGap || firstOrder > this.#history.lastOrder)) this.#orderArrivals()
     if (hasGap) {
-      this.#grace ??= setTimeout(() => this.#skipGap(), this.#events.graceMs())
+      this.#grace ??= setTimeout(() => this.#onOverdue(), this.#events.graceMs())
       return
     }
     clearTimeout(this.#grace)
@@ -131,25 +144,30 @@ export class Sequence {
     turn.deliver()
   }
 
-  /** Lets one outcome pass, in case a deploy has added a step. If the gap remains, a deploy has removed its steps. */
-  #skipGap(): void {
+  #onOverdue(): void {
     this.#grace = undefined
-    const order = this.#history.missingAfter(this.#passedOrder) ?? Infinity
+    const missing = this.#history.missingAfter(this.#passedOrder)
+    const isBlocking = this.#turns.length + this.#arrivals.size > 0
+    if (missing && this.#events.onOverdue(missing, isBlocking)) this.#skipGap(missing)
+    this.schedule()
+  }
+
+  /** Lets one outcome pass, in case a deploy has added a step. If the gap remains, a deploy has removed its steps. */
+  #skipGap(missing: StoredStep): void {
+    const order = this.#history.dueOrder(missing)
     const isRemoved = this.#overdue?.order === order
-    if (isRemoved) this.#passedOrder = this.#turns[0]?.order ?? Infinity
+    if (isRemoved) {
+      this.#passedOrder = this.#turns[0]?.order ?? Infinity
+      this.#events.onSkipped(missing)
+    }
     this.#overdue = { order, letsOnePass: !isRemoved }
     this.#skippedGaps += 1
     if (this.#skippedGaps === GAPS_MAX) this.#history.skipMissing()
-    this.schedule()
   }
 
   #orderArrivals(): void {
     if (this.#arrivals.size === 0) return
-    for (const [call, resolve] of [...this.#arrivals].sort(([a], [b]) => compareEnds(a, b))) {
-      this.#lastOrder += 1
-      this.replay(call, this.#lastOrder)
-      resolve(this.#lastOrder)
-    }
+    for (const [call, resolve] of [...this.#arrivals].sort(([a], [b]) => compareEnds(a, b))) resolve(this.append(call))
     this.#arrivals.clear()
   }
 }

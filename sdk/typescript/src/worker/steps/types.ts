@@ -3,12 +3,14 @@
 import type { ENDINGS } from '../../wire/failure.js'
 import type { StandardSchema } from '../../wire/schema.js'
 import type { JobStep } from '../../wire/step-types.js'
-import type { JobAddress } from '../../wire/types.js'
+import type { ActiveJob, JobAddress, WorkflowVersion } from '../../wire/types.js'
 import type { StepSource } from '../chunks.js'
-import type { Settlement, StepFailure } from '../settlement.js'
+import type { FailedTry, Settlement, StepFailure } from '../settlement.js'
 
 export type StepKey = Pick<JobStep, 'kind' | 'name' | 'occurrence'>
 export type ErrorClass = abstract new (...args: never[]) => Error
+/** By the key under which an error of each is stored. */
+export type ErrorClasses = ReadonlyMap<string, ErrorClass>
 
 /** The path of an object in a result, its class, and the properties that its JSON lacks. */
 export type Loss = [path: string[], type: string, properties: string[]]
@@ -30,6 +32,11 @@ export interface Replay {
   after?: number
   digests?: Digests | undefined
   lost?: Loss[]
+  /** The path and the Base64 text of each `ArrayBuffer` in the result of a task's step. */
+  buffers?: [path: string[], bytes: string][]
+  /** Where the JSON of a workflow's result stands for other types, or else why the result is not stored. */
+  shape?: unknown
+  unstorable?: string
   /** A snapshot of what the step threw, and the job's `retryCount` at that time. */
   thrown?: unknown
   retryCount?: number
@@ -74,6 +81,9 @@ export interface Write extends Partial<
   retry?: boolean
   retryDelayMs?: number
   cancel?: boolean
+  /** The number of a signal that a wait gives back, or of a refused one that it takes. */
+  refuse_signal?: number
+  accept_signal?: number
 }
 
 /** The arguments of a `job.call` or `job.callAll`. Its jobs are checked only when they are sent. */
@@ -108,7 +118,7 @@ export interface ChildStore {
 export interface Journal {
   /** The job's part of an idempotency key. */
   readonly scope: string
-  readonly job: { queue: string; retryCount: number }
+  readonly job: Pick<ActiveJob, 'queue' | 'retryCount' | 'retryLimit' | 'originalRetryLimit' | 'workflow'>
   readonly children: ChildStore
   /** Whether the client has a codec, so that a stored error must not quote a value. */
   readonly hidesValues?: boolean
@@ -144,14 +154,34 @@ export interface Journal {
   wake(lingerMs: number): Promise<void>
   /** Reports a warning about the job. */
   warn(message: string): void
+  /** Warns of a task's mistake that a workflow would refuse, and stores that on the job. It must quote no value. */
+  flag(message: string): void
+  /** Tells the worker's listeners that a step will be tried again. */
+  announceRetry?(failed: FailedTry): void
   /** Set if the job is never suspended. Ends the first of these waits, or throws. */
   skipTime?(numbers: number[]): void
+}
+
+/** Converts the handles of jobs and batches, which a step can return. */
+export interface Handles {
+  /** Returns the JSON of a handle, and nothing for any other object. */
+  describe(value: object): object | undefined
+  restore(json: object): object
+}
+
+export interface WorkflowSettings extends WorkflowVersion {
+  handles: Handles
+  /** Whether a test helper runs it. It then replays after each step, and has no retry delays. */
+  isUnderTest: boolean
 }
 
 /** The options of a task that concern its steps. */
 export interface StepSettings {
   signals?: Readonly<Record<string, StandardSchema>> | undefined
   errors?: readonly ErrorClass[] | undefined
+  errorsByKey?: ErrorClasses | undefined
+  workflow?: WorkflowSettings | undefined
+  logFailures?: boolean
   mayRetry?: ((error: unknown) => boolean) | undefined
   isOutage?: ((error: unknown) => boolean) | undefined
 }

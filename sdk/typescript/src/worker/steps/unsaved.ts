@@ -12,7 +12,7 @@ export class Unsaved {
   #input: Write | undefined
   /** The writes that cancel the losers of races, which is safe only once the winners are stored. */
   #cancellations: (() => Promise<void>)[] = []
-  /** The failed `job.call`s that nothing depends on yet. Once one is saved, a manual retry no longer reopens it. */
+  /** The receipts of stored failures that nothing depends on yet. Once one is saved, a manual retry no longer reopens it. */
   readonly #withheld = new Map<Call, Write>()
   #saving: Promise<void> | undefined
 
@@ -30,8 +30,9 @@ export class Unsaved {
 
   add(call: Call, write: Write): void {
     // A step's stored failure fixes the order of what came before it.
-    if (call.kind === 'run') this.noteDependent()
-    if (call.kind === 'call' && call.isFailedWait) this.#withheld.set(call, write)
+    if (write.error) this.noteDependent()
+    if (call.kind !== 'wait' && call.stored?.order === 0 && (call.kind === 'run' || call.isFailedWait))
+      this.#withheld.set(call, write)
     else this.outcomes.set(call, write)
   }
 

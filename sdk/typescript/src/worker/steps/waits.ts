@@ -1,14 +1,13 @@
 /** Sleeps, and waits for signals or children. */
 
-import { hasCode, TerminalError } from '../../base/errors.js'
-import { parse, type StandardSchema } from '../../wire/schema.js'
+import type { StandardSchema } from '../../wire/schema.js'
 import type { Call, Outcome } from './call.js'
 import { needsNewerServer } from './checks.js'
-import { checkSameChildren, isCreated, outcomeOfCall, sendChildren } from './children.js'
-import { SignalTimeoutError } from './errors.js'
+import { isCreated, outcomeOfCall, sendChildren } from './children.js'
+import type { Received } from './rules.js'
 import type { StepRunner } from './runner.js'
-import { changesOf, restore, snapshot } from './snapshot.js'
-import type { Children, Replay, StoredStep } from './types.js'
+import type { Children, StoredStep } from './types.js'
+import { outcomeOfWait } from './wait-outcome.js'
 
 interface Wait {
   durationMs?: number | undefined
@@ -34,28 +33,27 @@ export class WaitSteps {
     this.#current.set(call, wait)
     call.whenLost(() => this.#cancel(call))
     const isCurrent = () => this.#current.get(call) === wait
-    if (call.kind === 'wait') runner.rules.warnIfSuspect(call)
-    if (wait.children) checkSameChildren(runner.journal, call, wait.children)
+    if (call.kind === 'wait') runner.rules.warnIfSuspect?.(call)
+    if (wait.children) runner.rules.checkChildren(call, wait.children)
     const received = runner.history.orderOf(call.stored)
     if (received !== undefined) {
       sequence.replay(call, received)
-      return runner.deliver(call, (await this.#outcomeOf(call, wait)).outcome)
+      return runner.deliver(call, await this.#replayedOutcome(call, wait))
     }
-    // It lost a race in an earlier run. The replay will cancel it again, unless a retry takes another path.
-    if (call.stored?.state === 'cancelled' || (wait.children && call.stored?.superseded)) await runner.postpone(call)
+    if (this.#followsReplay(call, wait)) await runner.postpone(call)
     if (wait.children && runner.dropIfLate(call, false)) return
     const creating = this.#create(call, wait, this.#requests.get(call))
     this.#requests.set(call, creating)
     // A new wait can find a signal that precedes other outcomes, so they wait. Sending children delays nothing.
     if (!(await (wait.children ? creating : sequence.hold(creating)))) return
-    if (isCurrent() && call.stored?.state === 'pending') await runner.park(call)
+    const screened = await this.#untilEnded(call, wait, isCurrent)
     // A retried request to cancel it can reach the server after the wait was reopened.
     if (isCurrent() && call.stored?.state === 'cancelled') return this.work(call, wait)
     // Until it is awaited, a race can still cancel it and leave its signal for the next wait.
     if (isCurrent()) await runner.untilAwaited(call)
     if (!isCurrent()) return
     const order = await sequence.arrive(call)
-    const { outcome, replay } = await this.#outcomeOf(call, wait)
+    const { outcome, replay } = screened ?? (await this.#outcomeOf(call, wait))
     if (!call.isFailedWait) runner.noteAdvance()
     const after = call.after?.stored?.number
     const receipt = { number: call.stored?.number, order, replay: after === undefined ? replay : { ...replay, after } }
@@ -72,9 +70,40 @@ export class WaitSteps {
     }
   }
 
-  async #outcomeOf(call: Call, { schema, children }: Wait): ReturnType<typeof outcomeOf> {
-    if (!children) return await outcomeOf(call, schema, this.#runner.journal.hidesValues)
+  /** Returns whether a wait that the handler has not received must not be stored until the replay has ended. */
+  #followsReplay(call: Call, { children }: Wait): boolean {
+    const { rules, isReplaying } = this.#runner
+    // It lost a race in an earlier run. The replay will cancel it again, unless a retry takes another path.
+    if (call.stored?.state === 'cancelled' || (children && call.stored?.superseded)) return true
+    return rules.expectsEveryStep && isReplaying && !isCreated(call)
+  }
+
+  /** Waits until it is no longer pending. Returns its outcome if the rules have already checked its signal. */
+  async #untilEnded(call: Call, { schema }: Wait, isCurrent: () => boolean): Promise<Received | undefined> {
+    const runner = this.#runner
+    const signals = call.kind === 'wait' ? runner.rules.signals : undefined
+    while (isCurrent()) {
+      if (signals) {
+        const screening = signals.screen(call, schema, isCurrent)
+        this.#requests.set(call, screening)
+        const screened = await runner.sequence.hold(screening)
+        if (screened) return screened
+      }
+      if (!isCurrent() || call.stored?.state !== 'pending') break
+      await runner.park(call)
+    }
+    return undefined
+  }
+
+  async #replayedOutcome(call: Call, wait: Wait): Promise<Outcome> {
+    const { signals } = this.#runner.rules
+    if (signals && call.kind === 'wait') return await signals.replay(call, wait.schema)
+    return (await this.#outcomeOf(call, wait)).outcome
+  }
+
+  async #outcomeOf(call: Call, { schema, children }: Wait): Promise<Received> {
     const step = call.stored as StoredStep
+    if (!children) return await outcomeOfWait(step, schema, this.#runner.journal.hidesValues)
     const outcome = await outcomeOfCall(this.#runner.journal.children, step, children)
     // The write that stores the outcome's order replaces all of `replay`, so it must repeat the digests.
     const digests = step.replay?.digests ?? children.digests
@@ -120,31 +149,4 @@ export class WaitSteps {
     this.#cancelling.delete(call)
     if (!call.stored) throw needsNewerServer(call.name, 'job.race')
   }
-}
-
-/** Returns the outcome of an ended sleep or wait. `replay` keeps the schema's result, which a deploy could change. */
-async function outcomeOf(
-  { name, stored }: Call,
-  schema?: StandardSchema,
-  hidesValues?: boolean
-): Promise<{ outcome: Outcome; replay?: Replay }> {
-  const { state, result, replay } = stored as StoredStep
-  if (state === 'timed_out') return { outcome: { error: new SignalTimeoutError(name) } }
-  if (replay?.mismatch) return { outcome: mismatched(replay.mismatch) }
-  if (replay?.parsed !== undefined) return { outcome: { value: restore(replay.parsed, result) } }
-  if (!schema) return { outcome: { value: result } }
-  const given = snapshot(result)
-  try {
-    const subject = `the data of signal ${JSON.stringify(name)}`
-    const value = await parse(schema, result, { subject, field: 'data', hidesValues })
-    return { outcome: { value }, replay: { parsed: changesOf(snapshot(value), given) } }
-  } catch (error) {
-    if (!hasCode(error, 'invalid_field')) return { outcome: { error, keepsSignal: true } }
-    const mismatch = { message: error.message, field: error.field }
-    return { outcome: mismatched(mismatch), replay: { mismatch } }
-  }
-}
-
-function mismatched({ message, field }: NonNullable<Replay['mismatch']>): Outcome {
-  return { error: Object.assign(new TerminalError(message), { field }) }
 }

@@ -44,7 +44,7 @@ export class RepeatedSteps {
       occurrence,
       wasRead: isRetry && predecessor.hasReadKey,
       noteRead: () => {
-        if (predecessor) runner.journal.warn(ambiguousKey(call, occurrence))
+        if (predecessor) runner.journal.flag(ambiguousKey(call, occurrence))
       },
       noteFailure: (hasReadKey) => {
         if (options.retries !== undefined) return

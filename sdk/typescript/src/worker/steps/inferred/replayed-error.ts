@@ -2,48 +2,46 @@
 
 import { types } from 'node:util'
 
-import { isObject, MillpondError, TerminalError } from '../../../base/errors.js'
-import { errorsIn, fieldOf, isError, redact, REDACTED } from '../../../base/stored-error.js'
-import { RetryAfterError, SnoozeError } from '../../delays.js'
-import type { Failure } from '../call.js'
+import { isObject } from '../../../base/errors.js'
+import { fieldOf, isError, redact, REDACTED } from '../../../base/stored-error.js'
+import type { Call, Failure } from '../call.js'
+import { className, inheritedNames, onRead, prototypesOf, setField } from '../objects.js'
 import type { StepRunner } from '../runner.js'
 import { isPlain, mapValues, restore, snapshot } from '../snapshot.js'
-import type { ErrorClass, Journal, StoredStep } from '../types.js'
-import { adoptClassLater } from './late-class.js'
-import { className, inheritedNames, onRead, prototypesOf } from './losses.js'
+import type { StepSettings, StoredStep } from '../types.js'
+import { classKey, createError, identify, isDeclared, type StoredClass } from './error-classes.js'
 
 /** The field with the names of an error's classes, its own first. */
 const CLASSES = '$classes'
 /** Marks an error whose constructor does not inherit from `Error`. Only the option `errors` can restore its class. */
 const UNRELATED = '$unrelated'
+/** The field with an error's `Extras`. */
+const EXTRAS = '$extras'
 const DEPTH_MAX = 8
 /** In characters. The error of an HTTP client can reach its sockets, so each of its fields has a share of its own. */
 const FIELD_LENGTH_MAX = 16_000
 const ERROR_LENGTH_MAX = 128_000
+/** A list of plain data is whole up to this total, since a loop would not notice that it was cut. */
+const LIST_LENGTH_MAX = 400_000
 const HIDDEN_FIELDS = ['name', 'message', 'stack', 'cause', 'schemaIssues']
 
-const STANDARD = [
-  Error,
-  AggregateError,
-  DOMException,
-  EvalError,
-  RangeError,
-  ReferenceError,
-  SyntaxError,
-  TypeError,
-  URIError
-]
-const BUILT_IN = prototypesByName([...STANDARD, MillpondError, TerminalError, RetryAfterError, SnoozeError])
+/** What an error has besides its fields and the names of its classes. */
+interface Extras extends Partial<Omit<StoredClass, 'names'>> {
+  /** The registered symbols with which libraries mark their errors, and their values. */
+  markers?: [string, unknown][] | undefined
+  hasCutList?: true | undefined
+}
 
-/** By `classKey`: the prototypes of what steps have thrown in this process, and the classes already warned about. */
-const learned = new Map<string, object>()
+/** By `classKey`, the classes already warned about. */
 const reported = new Set<string>()
 
 /** Returns a bounded copy of what was thrown, without credentials. */
-export function errorSnapshot(thrown: unknown): unknown {
+export function errorSnapshot(thrown: unknown, settings: StepSettings): unknown {
   const ancestors: unknown[] = []
   let total = 0
   let limit = FIELD_LENGTH_MAX
+  let listLength = 0
+  let hasCutList = false
   const copy = (value: unknown, isInInstance: boolean): unknown => {
     if (typeof value === 'function' || typeof value === 'symbol') return undefined
     if (typeof value === 'string') {
@@ -62,16 +60,33 @@ export function errorSnapshot(thrown: unknown): unknown {
     const isInstance = !isPlain(value) && !isError(value)
     if (isInstance && isInInstance) return undefined
     const entries: [string, unknown][] = []
+    const before = { total, limit, listLength }
+    const isList = Array.isArray(value) && !isInInstance
     ancestors.push(value)
     for (const [name, field] of fieldsOf(value)) {
-      if (ancestors.length === 1) limit = Math.min(total + FIELD_LENGTH_MAX, ERROR_LENGTH_MAX)
+      if (ancestors.length === 1) limit = Math.min(total + FIELD_LENGTH_MAX, ERROR_LENGTH_MAX + listLength)
+      if (isList) limit = LIST_LENGTH_MAX
+      hasCutList ||= isList && total >= limit
       if (total >= limit) break
       total += name.length + 1
       const item = copy(field, isInInstance || isInstance)
       if (item !== undefined || Array.isArray(value)) entries.push([name, item])
     }
     ancestors.pop()
-    if (isError(value) || (isInstance && value === thrown)) entries.push([CLASSES, prototypesOf(value).map(className)])
+    if (isList) {
+      // A list takes nothing from the shares of the fields after it.
+      listLength = before.listLength + total - before.total
+      limit = before.limit + total - before.total
+    }
+    if (isError(value) || (isInstance && value === thrown)) {
+      entries.push([CLASSES, prototypesOf(value).map(className)])
+      const extras: Extras = {
+        ...identify(value, settings),
+        markers: markersOf(value),
+        hasCutList: hasCutList || undefined
+      }
+      if (Object.values(extras).some(Boolean)) entries.push([EXTRAS, extras])
+    }
     if (value === thrown && !isPlain(value) && !Object.prototype.isPrototypeOf.call(Error, value.constructor))
       entries.push([UNRELATED, true])
     return Array.isArray(value) ? entries.map(([, item]) => item) : Object.fromEntries(entries)
@@ -96,78 +111,61 @@ function fieldsOf(value: object): [string, unknown][] {
     .sort(([, a], [, b]) => weight(a) - weight(b))
 }
 
-/** Remembers the classes of an error and its causes, so that this process can restore them without a declaration. */
-export function learnClasses(journal: Journal, error: unknown): void {
-  for (const each of errorsIn(error).filter(isObject)) {
-    learned.set(classKey(journal, prototypesOf(each).map(className)), Object.getPrototypeOf(each) as object)
-  }
+function markersOf(error: object): Extras['markers'] {
+  const markers = Object.getOwnPropertySymbols(error).flatMap((symbol): [string, unknown][] => {
+    const key = Symbol.keyFor(symbol)
+    const value: unknown = key === undefined ? undefined : Reflect.get(error, symbol)
+    return key !== undefined && ['boolean', 'number', 'string'].includes(typeof value) ? [[key, value]] : []
+  })
+  return markers.length > 0 ? markers : undefined
 }
 
 /** Rebuilds a step's error from its snapshot, or from the displayed `error` if another SDK has stored the failure. */
-export function restoreError({ journal, settings }: StepRunner, label: string, step: StoredStep): Failure {
+export function restoreError(runner: StepRunner, { name, label }: Call, step: StoredStep): Failure {
+  const { journal, settings } = runner
   const thrown = step.replay?.thrown
-  const declared = prototypesByName(settings.errors ?? [])
   let hasClass = true
   const revive = (value: unknown): unknown => {
     if (!isObject(value) || types.isDate(value)) return value
     const copy = mapValues(value, revive) as Record<string, unknown>
     delete copy[UNRELATED]
-    const { [CLASSES]: classes, ...fields } = copy
-    if (!Array.isArray(classes)) return watchRedacted(journal, label, copy)
+    const { [CLASSES]: classes, [EXTRAS]: extras = {}, ...fields } = copy
+    if (!Array.isArray(classes)) return watchRedacted(runner, label, copy)
     if (classes[0] === 'Headers') return new Headers(fields as Record<string, string>)
     if (classes[0] === 'Buffer') return Buffer.from(String(fields.latin1), 'latin1')
     if (classes[0] === 'Set') return new Set(fields.items as unknown[])
     if (classes[0] === 'Map') return new Map((fields.items as [unknown, unknown][] | undefined)?.filter(Array.isArray))
-    const known = (classes as string[]).map((name) => declared.get(name) ?? BUILT_IN.get(name))
-    const exact = known[0] ?? learned.get(classKey(journal, classes))
-    hasClass &&= exact !== undefined
-    const error = createError(exact ?? known.find(Boolean) ?? Error.prototype, fields)
-    if (!exact) adoptClassLater(error, classes as string[])
-    return watchRedacted(journal, label, error)
+    const { key, declared, markers = [], hasCutList } = extras as Extras
+    const { error, isExact } = createError(runner, name, { names: classes as string[], key, declared })
+    hasClass &&= isExact
+    for (const [field, item] of Object.entries(fields)) setField(error, field, item, !HIDDEN_FIELDS.includes(field))
+    for (const [marker, item] of markers) setField(error, Symbol.for(marker), item)
+    if (hasCutList)
+      journal.flag(`a list in the stored error of ${label} is too long, and was cut; return it from a step`)
+    return watchRedacted(runner, label, error)
   }
   const plain = thrown === undefined ? { ...(step.error as object), [CLASSES]: ['Error'] } : restore(thrown)
   const classes = (fieldOf(plain, CLASSES) ?? ['Error']) as [string, ...string[]]
-  const isDeclared = BUILT_IN.has(classes[0]) || classes.some((name) => declared.has(name) && !BUILT_IN.has(name))
   const key = classKey(journal, classes)
-  if (!isDeclared && fieldOf(plain, UNRELATED) && !reported.has(key)) {
+  const error = revive(plain)
+  const hasKey = fieldOf(fieldOf(plain, EXTRAS), 'key') !== undefined
+  if (!hasKey && !isDeclared(classes, settings) && fieldOf(plain, UNRELATED) && !reported.has(key)) {
     reported.add(key)
     const remedy = 'add it to the option errors, so that instanceof and its methods work in every process'
     journal.warn(`the stored error of ${label} has the undeclared class ${classes[0]}; ${remedy}`)
   }
-  const error = revive(plain)
   return { error, replayed: { hasClass, retryCount: step.replay?.retryCount } }
 }
 
-/** Reports the use of a field that may only look like a credential, such as a cursor with an unusual name. */
-function watchRedacted<Holder extends object>(journal: Journal, label: string, holder: Holder): Holder {
+/** Reports the handler's use of a field that is redacted, since it then works with a placeholder. */
+function watchRedacted<Holder extends object>(runner: StepRunner, label: string, holder: Holder): Holder {
   for (const name of Array.isArray(holder) ? [] : Object.keys(holder)) {
-    if (fieldOf(holder, name) !== REDACTED || !/token$/i.test(name)) continue
+    if (fieldOf(holder, name) !== REDACTED) continue
     onRead(holder, name, () => {
-      journal.warn(`the field ${name} of the stored error of ${label} is redacted; return such a value from a step`)
+      const problem = `the field ${name} of the stored error of ${label} is redacted`
+      if (!runner.ending) runner.journal.flag(`${problem}; return such a value from a step`)
       return REDACTED
     })
   }
   return holder
-}
-
-function classKey(journal: Journal, classes: unknown[]): string {
-  return `${journal.job.queue} ${classes.join()}`
-}
-
-/** Creates an error without its constructor, whose parameters are unknown. Own fields replace its getters. */
-function createError(prototype: object, fields: object): Error {
-  const error = Object.setPrototypeOf(new Error(), prototype) as Error
-  for (const [name, value] of Object.entries(fields)) {
-    Object.defineProperty(error, name, {
-      value,
-      enumerable: !HIDDEN_FIELDS.includes(name),
-      writable: true,
-      configurable: true
-    })
-  }
-  return error
-}
-
-function prototypesByName(classes: readonly ErrorClass[]): Map<string, object> {
-  return new Map(classes.map((type) => [type.name, type.prototype as object]))
 }

@@ -4,24 +4,31 @@ import { TerminalError } from '../../../base/errors.js'
 import { errorsIn, fieldOf } from '../../../base/stored-error.js'
 import type { StepOptions } from '../../../wire/step-types.js'
 import { SnoozeError } from '../../delays.js'
-import type { Call, Outcome } from '../call.js'
-import { refusal } from '../checks.js'
+import { labelOf, type Call, type Outcome } from '../call.js'
+import { checked, checkStepOptions, refusal, resultJson } from '../checks.js'
 import { storeIfPossible } from '../ending.js'
-import type { Feature, IdempotencyKey, StepRules } from '../rules.js'
+import type { Feature, IdempotencyKey, StepRules, StoredResult } from '../rules.js'
 import type { StepRunner } from '../runner.js'
-import type { StepKey, StoredStep } from '../types.js'
+import type { Children, StepKey, StoredStep } from '../types.js'
+import { checkSameChildren } from './children.js'
+import { warnIfCompensated } from './compensation.js'
+import { learnClasses } from './error-classes.js'
 import { RepeatedSteps } from './keys.js'
-import { describeLosses, guardLosses } from './losses.js'
-import { errorSnapshot, learnClasses, restoreError } from './replayed-error.js'
-import { hasSiblings, warnIfCompensated } from './stacks.js'
+import { bufferBytesOf, describeLosses, guardLosses } from './losses.js'
+import { errorSnapshot, restoreError } from './replayed-error.js'
 
 const FUTILE_SNOOZES_MAX = 100
+const REPLAY_GRACE_MS = 2000
+/** The Base64 text of buffers that one job stores. A program may ignore any number, so they must not fill its journal. */
+const BUFFER_BYTES_MAX = 4 * 1024 * 1024
 /** Counts futile snoozes across workers. It is a superseded failure, the only kind of step that can be rewritten. */
 const SNOOZE_COUNTER: StepKey = { kind: 'run', name: 'snooze after a caught failure', occurrence: 1 }
 
 export class InferredRules implements StepRules {
-  readonly describeResult = describeLosses
-  readonly hasSiblings = hasSiblings
+  readonly expectsEveryStep = false
+  readonly holdsFailures = false
+  readonly unwindsOnHalt = true
+  readonly mustReplay = false
   readonly #runner: StepRunner
   readonly #repeats = new RepeatedSteps()
   /** The latest wait for each signal. */
@@ -32,8 +39,16 @@ export class InferredRules implements StepRules {
    */
   #style: 'unknown' | 'pending' | 'unwinding' = 'unknown'
 
-  constructor(runner: StepRunner) {
+  #bufferBytes: number
+
+  constructor(runner: StepRunner, steps: StoredStep[]) {
     this.#runner = runner
+    this.#bufferBytes = steps.reduce((sum, { replay }) => sum + bufferBytesOf(replay), 0)
+  }
+
+  get graceMs(): number {
+    const { journal, lingerMs } = this.#runner
+    return Math.min(Math.max(REPLAY_GRACE_MS, lingerMs), journal.remainingMs / 4)
   }
 
   /** Unwinding would run the handler's `catch`, so such a handler goes on until the stop's timeout has passed. */
@@ -48,6 +63,22 @@ export class InferredRules implements StepRules {
   noteFeature(feature: Feature): void {
     if (feature === 'unwinding_wait') this.#style = 'unwinding'
     else if (this.#style === 'unknown') this.#style = 'pending'
+  }
+
+  optionsOf(given: StepOptions): StepOptions {
+    checkStepOptions(given)
+    return given
+  }
+
+  checkChildren(call: Call, children: Children): void {
+    checkSameChildren(this.#runner.journal, call, children)
+  }
+
+  onMissing(step: StoredStep): void {
+    // A step that is only removed does no harm.
+    if (!this.#runner.hasRunStep && !this.#runner.waitingCall) return
+    const problem = `an earlier run stored ${labelOf(step)}, but this one has not asked for it`
+    this.#runner.journal.flag(`${problem}; a renamed step runs again, so keep its name while jobs are waiting`)
   }
 
   passedOn(reason: unknown): Call[] {
@@ -80,15 +111,21 @@ export class InferredRules implements StepRules {
     return this.#repeats.keyOf(this.#runner, call, options)
   }
 
+  describeResult({ name }: Call, result: unknown): StoredResult {
+    const json = checked(name, () => resultJson(result))
+    const replay = describeLosses(result, BUFFER_BYTES_MAX - this.#bufferBytes)
+    this.#bufferBytes += bufferBytesOf(replay)
+    return { json, replay }
+  }
+
   describeError(error: unknown): unknown {
     learnClasses(this.#runner.journal, error)
-    return errorSnapshot(error)
+    return errorSnapshot(error, this.#runner.settings)
   }
 
   restore(call: Call, step: StoredStep): Outcome {
-    if (step.state === 'failed') return restoreError(this.#runner, call.label, step)
-    guardLosses(step.result, step.replay?.lost, (problem) => this.#runner.halt(refusal(call.name, problem)))
-    return { value: step.result }
+    if (step.state === 'failed') return restoreError(this.#runner, call, step)
+    return { value: guardLosses(step.result, step.replay, (problem) => this.#runner.halt(refusal(call.name, problem))) }
   }
 
   warnIfSuspect(call: Call): void {
@@ -99,7 +136,7 @@ export class InferredRules implements StepRules {
     // An open wait that began together with a call that has ended has probably lost a `Promise.race`.
     if (!this.#runner.deliveredPositions.has(earlier.position)) return
     const remedy = 'to end a wait that loses a race, pass it to job.race and to nothing else'
-    this.#runner.journal.warn(`${call.label} began beside an earlier one, which gets the next signal; ${remedy}`)
+    this.#runner.journal.flag(`${call.label} began beside an earlier one, which gets the next signal; ${remedy}`)
   }
 }
 

@@ -1,0 +1,132 @@
+// The guarantee: once anything has started after an outcome, every run gets that outcome in the same order, also after a
+// manual retry, and a run that departs from the stored names or children starts nothing new.
+//
+// Generated workflows run through the real worker code on a manual clock: straight, with a replay after each step, and with
+// stops, crashes and a deploy. MILLPOND_TEST_HANDLERS sets their number, and MILLPOND_TEST_SEED the seed.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
+import fc from 'fast-check'
+
+import { jobKind } from '../../dist/queues/handler.js'
+import { Attempt } from '../../dist/worker/attempt.js'
+import { Session } from '../../dist/worker/session.js'
+import { fakeConnection, manualClock } from '../support/clock.mjs'
+import { cases, DAY } from './handlers.mjs'
+import { MemoryServer } from './memory-server.mjs'
+import { isOwnError, RETRIES, WorkflowJob, WorkflowRun } from './workflow-runs.mjs'
+
+const RUNS_MAX = 500
+const never = () => new Promise(() => {})
+
+class World {
+  clock = manualClock()
+  server = new MemoryServer(this.clock, (site) => this.job.checker.childCreated(site))
+  #events = 0
+
+  constructor(given, mode) {
+    const { clock, server } = this
+    this.mode = mode
+    this.faults = mode === 'faults' ? given.faults : []
+    this.deploy = mode === 'faults' ? given.deploy : undefined
+    this.job = new WorkflowJob(given, {
+      scale: (ms) => ms,
+      pause: (ms) => (ms > 0 ? new Promise((resolve) => clock.setTimeout(resolve, ms)) : undefined),
+      signal: (name, ms) => clock.setTimeout(() => server.signal(name), ms),
+      child: (data) => ({ queue: 'children', data })
+    })
+  }
+
+  async workJob() {
+    await this.#untilEnded()
+    if (this.server.state === 'completed') return
+    this.job.manualRetries += 1
+    this.server.retry()
+    await this.#untilEnded()
+  }
+
+  async #untilEnded() {
+    const { server, clock, job } = this
+    while (server.state !== 'completed' && server.state !== 'failed') {
+      if (server.state === 'ready') this.#startRun()
+      assert.ok(job.runs < RUNS_MAX, 'the job never ends')
+      // The worker takes a turn of the event loop to suspend a job.
+      await setImmediate()
+      await setImmediate()
+      if (job.problems.length > 0) throw job.problems[0]
+      if (server.state !== 'active' && server.state !== 'suspended') continue
+      if (clock.idleMs() > DAY / 1000) assert.equal(server.state, 'suspended', 'the job holds a worker while it waits')
+      assert.ok(clock.idleMs() < Infinity, 'the job waits for nothing')
+      clock.fireNext()
+    }
+    this.run.isOver = true
+  }
+
+  #startRun() {
+    const { server, job, deploy, clock } = this
+    const stored = server.steps.filter(({ state }) => state !== 'cancelled')
+    const change =
+      deploy?.run === job.runs + 1 ? stored[(deploy.at * 2 + deploy.adds) % stored.length]?.name : undefined
+    const loop = { stopProgress() {}, completeWithFetch() {}, keepSlot: () => () => {}, onOutlived() {} }
+    const attempt = { change, loop, isSettled: false }
+    const run = new WorkflowRun(job, { change, fault: () => this.#fault(run, attempt) })
+    this.run = run
+    const session = new Session(fakeConnection((_, path, options) => this.#request(run, attempt, path, options)))
+    const owner = { session, queue: 'q', report() {}, timeoutMs: ({ expireInMs }) => expireInMs, loop }
+    const workflow = { name: 'q', version: 1, handles: { describe() {} }, isUnderTest: this.mode === 'replays' }
+    const kind = jobKind(session, (_, context, steps) => {
+      steps.configure({ workflow })
+      return steps.enterWorkflow(() => run.handle(context))
+    })
+    const leased = { ...server.fetch(String(run.number)), originalRetryLimit: RETRIES }
+    new Attempt(owner, kind, [leased], clock.now(), 'run')
+  }
+
+  async #request(run, attempt, path, { json, body, query }) {
+    const { latenciesMs } = this.job.case
+    const route = path.split(/[:/]/).at(-1)
+    const request = json ? JSON.parse(json) : (body ?? { ...query, number: path.split('/').at(-2) })
+    await this.#fault(run, attempt)
+    for (const write of route === 'call' ? [request] : (request?.steps ?? [])) {
+      if (write.kind !== 'run' && write.number === undefined) run.noteStarted(write.name)
+    }
+    let response
+    run.check(() => (response = JSON.stringify(this.server.respond(route, request))))
+    if (['complete', 'fail', 'release'].includes(route)) {
+      attempt.isSettled = true
+      run.check(() => checkSettlement(route, request, attempt.change))
+    }
+    await this.job.host.pause(latenciesMs[this.#events % latenciesMs.length])
+    await this.#fault(run, attempt)
+    return JSON.parse(response)
+  }
+
+  /** Counts a point at which the worker can stop or crash. After a crash, it never resolves. */
+  #fault(run, { loop, isSettled }) {
+    if (isSettled) return undefined
+    const fault = !run.isOver && this.faults.find(({ at }) => at === this.#events)
+    this.#events += 1
+    if (fault?.type === 'stop') loop.stopProgress = () => 0
+    if (fault?.type === 'crash') {
+      run.isOver = true
+      this.job.crashes += 1
+      this.server.fail(false)
+    }
+    return run.isOver ? never() : undefined
+  }
+}
+
+function checkSettlement(route, { jobs: [{ departed, output }], terminal }, change) {
+  assert.equal(Boolean(departed), change !== undefined, output?.message)
+  if (departed) assert.ok(output.message.includes(JSON.stringify(change)), output.message)
+  else if (route === 'fail') assert.ok(isOwnError(output) && terminal, output.message)
+}
+
+test('a workflow takes one path through replays, crashes, a deploy and a manual retry', async () => {
+  const { MILLPOND_TEST_HANDLERS = 200, MILLPOND_TEST_SEED = 1 } = process.env
+  const property = fc.asyncProperty(cases, async (given) => {
+    for (const mode of ['straight', 'replays', 'faults']) await new World(given, mode).workJob()
+  })
+  await fc.assert(property, { numRuns: Number(MILLPOND_TEST_HANDLERS), seed: Number(MILLPOND_TEST_SEED) })
+})
