@@ -5,6 +5,8 @@
 // A second table, which ONLY=resume prints alone, has the time from a signal to the result of a job that was suspended
 // after N steps, on PostgreSQL. That run loads and replays all of them.
 //
+// With ONLY=workflows, compares a workflow with a task that has the same steps, on SQLite.
+//
 // With ONLY=memory, prints the server's peak memory on SQLite while MESSAGES jobs go to sleep.
 
 import assert from 'node:assert/strict'
@@ -84,6 +86,30 @@ async function compare() {
     }
   } finally {
     await postgres.stop()
+  }
+}
+
+async function workflows() {
+  const server = await startServer()
+  const app = new Millpond({ url: server.url })
+  const declare = (kind) => app[kind](kind, { concurrency: CALLERS }, (_, job) => runSteps(job.step))
+  const subjects = [declare('task'), declare('workflow')]
+  const rate = (index) => stepsPerSecond(async () => (await subjects[index].enqueue()).result(), SECONDS_EACH)
+  async function round(number) {
+    const rates = []
+    for (const index of number % 2 ? [1, 0] : [0, 1]) rates[index] = await rate(index)
+    return [...rates, rates[1] / rates[0]]
+  }
+  try {
+    await app.work()
+    // Warms up the JIT compiler.
+    await round(0)
+    const [results] = await rounds([round])
+    console.log('| Task, steps/s | Workflow, steps/s | Ratio |\n| ---: | ---: | ---: |')
+    console.log(`| ${[0, 1, 2].map((index) => spread(results.map((each) => each[index]))).join(' | ')} |`)
+  } finally {
+    await app.close()
+    await server.stop()
   }
 }
 
@@ -168,9 +194,10 @@ async function memory() {
 
 if (isMainThread) {
   const { ONLY } = process.env
-  assert.ok(!ONLY || ['memory', 'resume'].includes(ONLY), `ONLY must be memory or resume, not ${ONLY}`)
+  const alone = { memory, resume, workflows }
+  assert.ok(!ONLY || Object.hasOwn(alone, ONLY), `ONLY must be memory, resume or workflows, not ${ONLY}`)
   if (!ONLY) await compare()
-  await (ONLY === 'memory' ? memory() : resume())
+  await alone[ONLY || 'resume']()
 } else {
   const { runJob, stop } = await { millpond, dbos }[workerData.system](workerData)
   // Warms up the JIT compiler and the connections.

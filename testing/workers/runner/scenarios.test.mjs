@@ -6,6 +6,7 @@ import { describe, test } from 'node:test'
 
 import { CALLS } from '../calls.mjs'
 import { DEPLOYS } from '../deploys.mjs'
+import { compareStoredSteps } from '../programs.mjs'
 import { SCENARIOS } from '../scenarios.mjs'
 import { ACTIONS } from './actions.mjs'
 import { Fleet, KINDS } from './fleet.mjs'
@@ -77,11 +78,12 @@ const deploys = Object.entries(DEPLOYS).flatMap(([name, deploy]) =>
 const calls = Object.entries(CALLS).flatMap(([name, scenario]) =>
   ['tasks', 'python'].map((kind) => ({ name: `${kind}: calls: ${name}`, body: (t) => runFleet(t, kind, scenario) }))
 )
+const programs = { name: 'programs: both SDKs store the same steps', body: (t) => runFleet(t, 'tasks', compareStoredSteps) }
 const guide = { name: 'guide: TypeScript and Python call each other', body: followGuide }
 
 const filter = new RegExp(process.env.SCENARIO_FILTER ?? '')
 // Calls and deploys take longest, so they start first.
-const cases = [...calls, ...deploys, guide, ...faults].filter(({ name }) => filter.test(name))
+const cases = [...calls, ...deploys, programs, guide, ...faults].filter(({ name }) => filter.test(name))
 assert.ok(cases.length > 0, `no scenario matches ${filter}`)
 
 describe('workers', { concurrency: CONCURRENCY }, () => {

@@ -16,7 +16,7 @@ class MillpondError(Exception):
     """A call that the server refused, that got no response, or whose arguments the SDK rejected."""
 
     reason: str | None = None
-    """The case of the code, if the server names one: `role_refused` or `dead_letter_missing`."""
+    """The case of the code, if the server names one, such as `role_refused`."""
 
     def __init__(
         self,

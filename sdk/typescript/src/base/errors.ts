@@ -31,7 +31,7 @@ export class MillpondError extends Error {
   readonly code: string
   /** The HTTP status, if there was a response. */
   readonly status: number | undefined
-  /** The case of the code, if the server names one: `role_refused` or `dead_letter_missing`. */
+  /** The case of the code, if the server names one, such as `role_refused`. */
   declare readonly reason?: string
   /** The invalid field, its value, and the limit that it exceeds. */
   readonly field: string | undefined
