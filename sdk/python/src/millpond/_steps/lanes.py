@@ -80,14 +80,14 @@ class Lane:
         self.react_to(call)
         yield from ()
 
-    def deliver_alone(self, call: Call) -> Operation[None]:
-        """Delivers a failure that has no order, once no other step is running or waiting for a retry."""
+    def deliver_alone(self, call: Call) -> Operation[list[Call]]:
+        """Delivers a failure that has no order, once no other step is running or waiting for a retry.
+
+        Returns the calls that have got their orders: the failures beside it follow before anything new starts.
+        """
         self._gate.check_open()
         yield from Lane.deliver(self, call)
-
-    def place_failures(self, delivered: Call) -> list[Call]:
-        """Orders the failures that were held beside this one, so that they are delivered before anything new starts."""
-        return []
+        return [call]
 
     def deliver_cancellation(self, call: Call) -> Operation[None]:
         yield from ()
@@ -120,8 +120,6 @@ class LoopLane(Lane):
         self._starting: list[Call] = []
         self._failed: dict[Call, None] = {}
         """The steps whose failures wait for the others, in the order in which they failed."""
-        self._group_position = 0
-        """That of the latest call, when the first of the failures that were last held together was delivered."""
         self._arrived: set[Call] = set()
         """The ended sleeps and waits that have no order yet."""
         self._placed: set[Call] = set()
@@ -199,25 +197,23 @@ class LoopLane(Lane):
         yield from super().deliver(call)
         self._note_order(call)
 
-    def deliver_alone(self, call: Call) -> Operation[None]:
+    def deliver_alone(self, call: Call) -> Operation[list[Call]]:
         if not self._is_alone(call):
             self._failed[call] = None
             yield from self._park(call)
             # A branch that awaited something else can have started a step since the release.
             while call.order is None and self._has_running_step():
                 yield from self._park(call)
+        is_first = call.order is None
         yield from super().deliver_alone(call)
         self._note_order(call)
-
-    def place_failures(self, delivered: Call) -> list[Call]:
-        if delivered.position > self._group_position:
-            self._group_position = self._journal.position
-        # In a replay, a step that reacts to one failure of the group can have failed before the next is delivered.
-        calls = [call for call in self._failed if call.order is None and call.position <= self._group_position]
-        for call in calls:
-            self._journal.place(call)
-            self.hold(call)
-        return calls
+        if not is_first:
+            return []
+        others = [each for each in self._failed if each.order is None]
+        for each in others:
+            self._journal.place(each)
+            self.hold(each)
+        return [call, *others]
 
     def _note_order(self, call: Call) -> None:
         if call.task and call.task is not self.branches.main:

@@ -71,7 +71,7 @@ class _Step:
                 yield from self._try()
             if call.order is None:
                 self._steps.failures.note_retry(call)
-                yield from self._lane.deliver_alone(call)
+                self._record_receipts((yield from self._lane.deliver_alone(call)))
             else:
                 yield from self._lane.deliver(call)
         except asyncio.CancelledError as cancellation:
@@ -83,9 +83,7 @@ class _Step:
             return self._results.load(call.entry)
         rules = self._steps.rules
         error = rules.restore_error(call) if self._error is None or rules.holds_failures else self._error
-        if rules.holds_failures:
-            self._record_receipts()
-        elif call.state == "absent":
+        if call.state == "absent":
             self._steps.defer(Write(call, self._failure(error) | {"order": call.order}))
         self._steps.failures.add(call, error)
         raise error
@@ -201,13 +199,12 @@ class _Step:
         if self._call.state != "failed":
             yield from self._steps.announce_retry(self._attempt, self._name, error, self._duration)
 
-    def _record_receipts(self) -> None:
+    def _record_receipts(self, calls: list[Call]) -> None:
         """Includes the failures beside this one. A manual retry would otherwise run them after their compensation."""
-        for call in (self._call, *self._lane.place_failures(self._call)):
-            if not call.entry["order"]:
-                receipt = Write(call, {"number": call.entry["number"], "order": call.order}, has_replay=False)
-                # Even a call that is already open stores it before it starts.
-                self._steps.writer.defer(receipt, 0)
+        for call in calls:
+            receipt = Write(call, {"number": call.entry["number"], "order": call.order}, has_replay=False)
+            # Even a call that is already open stores it before it starts.
+            self._steps.writer.defer(receipt, 0)
 
     def _store_last_try(self, fields: Wire, feature: str) -> Operation[None]:
         """While a circuit breaker is open, the server refunds the try, and the step has no outcome after all."""
