@@ -4,7 +4,13 @@ import os
 from collections import Counter
 from typing import Any
 
-from millpond import Millpond, TerminalError, WorkflowContext, current_step, current_workflow
+from millpond import (
+    Millpond,
+    TerminalError,
+    WorkflowContext,
+    current_step,
+    current_workflow,
+)
 
 app = Millpond(url=os.environ["SERVER_URL"], request_timeout=120)
 tries: Counter[str] = Counter()
