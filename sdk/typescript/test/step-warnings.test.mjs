@@ -47,8 +47,8 @@ test('a test against a name that two classes share fails the job', async () => {
 })
 
 test('a list of classes can grow, shrink and change its order', async () => {
-  const [a, b, c] = [named('A'), named('B'), named('C')]
-  for (const errors of [[b], [b, a], [c, a, b]]) {
+  const [a, b, c] = [named('Legacy'), named('Declined'), named('Blocked')]
+  for (const errors of [[b], [b, a], [b, c], [c, a, b]]) {
     const options = { before: { errors: [a, b] }, after: { errors } }
     assert.equal((await replayed(new b(), (error) => error instanceof b, options)).output, true)
   }

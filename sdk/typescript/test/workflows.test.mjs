@@ -60,6 +60,8 @@ function failing(count) {
   return () => (++calls <= count ? boom() : undefined)
 }
 
+const others = (app) => app.task(`child${++names}`, (input) => input)
+
 describe('workflows', { concurrency: true }, () => {
   test('a step retries by itself, with one key, and listeners hear of each try', async (t) => {
     const keys = []
@@ -117,6 +119,60 @@ describe('workflows', { concurrency: true }, () => {
     assert.deepEqual(effects, ['flight', 'cancel flight', 'hotel', 'confirm'])
   })
 
+  test('a named step that fails again stays compensated', async (t) => {
+    const ship = failing(2)
+    const handler = (_, act) => act('ship', ship).catch((error) => act('refund').then(() => Promise.reject(error)))
+    const { handle, effects } = await run(t, handler, { retryLimit: 0 })
+    for (const options of [{ steps: ['ship'] }, {}]) {
+      await handle.retry(options)
+      assert.deepEqual([(await ended(handle)).state, effects], ['failed', ['refund']])
+    }
+  })
+
+  test('a named step does not run after the handler has thrown the failure of another', async (t) => {
+    const steps = { hotel: failing(1), flight: failing(1) }
+    const handler = (_, act) =>
+      Promise.all([act('hotel', steps.hotel), act('flight', steps.flight)]).catch((error) =>
+        act('cancel').then(() => Promise.reject(error))
+      )
+    const { handle, effects, warnings } = await run(t, handler, { retryLimit: 0 })
+    await handle.retry({ steps: ['hotel'] })
+    assert.deepEqual([(await ended(handle)).state, effects], ['failed', ['cancel']])
+    assert.match(warnings.join(), /step "hotel" was not tried again/)
+    await handle.retry({ steps: ['flight'] })
+    assert.deepEqual([(await ended(handle)).state, effects.sort()], ['completed', ['cancel', 'flight', 'hotel']])
+  })
+
+  test("a child's failure waits for the steps, and a plain retry repeats none after the compensation", async (t) => {
+    let hasCarFailed = false
+    const others = (app) =>
+      app.task(`car${++names}`, QUICK, () => Promise.reject(new TerminalError(String((hasCarFailed = true)))))
+    const steps = { hotel: failing(1), refund: failing(1) }
+    const flight = () => eventually('the child fails', () => hasCarFailed).then(() => setTimeout(1500))
+    const handler = (job, act, car) =>
+      Promise.all([job.call('car', car.prepare()), act('hotel', steps.hotel), act('flight', flight)]).catch(() =>
+        act('cancel').then(() => act('refund', steps.refund))
+      )
+    const { handle, effects } = await run(t, handler, { retryLimit: 0, others })
+    await handle.retry()
+    assert.deepEqual([(await ended(handle)).state, effects], ['completed', ['flight', 'cancel', 'refund']])
+  })
+
+  test('a call whose children a named retry has changed fails at once', async (t) => {
+    const mail = failing(1)
+    const handler = async (job, act, report) => {
+      const { status } = (await Promise.allSettled([act('mail', mail)]))[0]
+      await job.call('report', report.prepare(status))
+      throw new TerminalError(status)
+    }
+    const { handle } = await run(t, handler, { retryLimit: 0, others })
+    await handle.retry({ steps: ['mail'] })
+    assert.match(
+      (await ended(handle)).output.message,
+      /^call "report": its children have changed since a retry.*into its name/
+    )
+  })
+
   test('a manual retry and a redrive renew the failures after which nothing has started', async (t) => {
     const steps = { a: failing(5), b: failing(5) }
     const handler = (_, act) => Promise.all([act('a', steps.a), act('b', steps.b)])
@@ -133,6 +189,17 @@ describe('workflows', { concurrency: true }, () => {
     await app.jobQueue(`${name}-dead`).redrive()
     await eventually('the redriven job ends', () => dead.effects.length === 2)
     assert.deepEqual(dead.effects, ['first', 'late'])
+  })
+
+  test('a job that is redriven to another workflow goes on there', async (t) => {
+    const late = failing(1)
+    const handler = (_, act) => act('first').then(() => act('late', late))
+    const deadLetter = `dead${++names}`
+    const { app, effects } = await run(t, handler, { retryLimit: 0, deadLetter })
+    const { name } = await deploy(t, handler, { effects })
+    await app.jobQueue(deadLetter).redrive({ destination: name })
+    await eventually('the redriven job ends', () => effects.length === 2)
+    assert.deepEqual(effects, ['first', 'late'])
   })
 
   test('retry({ steps }) runs the final failure of a task again', async (t) => {
@@ -229,7 +296,6 @@ describe('workflows', { concurrency: true }, () => {
     assert.deepEqual([(await ended(handle)).state, calls, effects], ['completed', 1, ['next']])
   })
 
-  const others = (app) => app.task(`child${++names}`, (input) => input)
   const order = (pay, item) => async (job, act) => {
     if (pay) await act(pay)
     await job.call('reserve', { queue: 'shared-child', data: item })

@@ -21,7 +21,7 @@ export class WorkflowJob {
   problems = []
   tries = new Map()
   signalled = new Set()
-  /** How many failures of steps the handler had received at each step's first try. */
+  /** How many failures of steps and calls the handler had received at each step's first try. */
   failuresAtStart = new Map()
   crashes = 0
   manualRetries = 0
@@ -80,7 +80,10 @@ export class WorkflowRun {
       // A child's ID is in its error.
       return this.observe(
         site,
-        results.then((all) => all.map((each) => each.status ?? each))
+        results.then(
+          (all) => all.map((each) => each.status ?? each),
+          (error) => this.#noteFailure(site, error)
+        )
       )
     }
     if (!signalled.has(site)) host.signal(site, signalMs)
@@ -132,6 +135,14 @@ export class WorkflowRun {
     }
   }
 
+  #noteFailure(site, error) {
+    if (error.name === 'CallTimeoutError') return Promise.reject(error)
+    this.#failuresSeen += 1
+    const running = [...this.#running].filter((each) => !this.#lost.has(each))
+    this.check(() => assert.deepEqual(running, [], `${site} failed beside them`))
+    return Promise.reject(error)
+  }
+
   #step({ takesMs, failures, retries }, site, name) {
     const job = this.#job
     const run = async ({ idempotencyKey }) => {
@@ -169,18 +180,7 @@ export class WorkflowRun {
         assert.ok(outcome.at instanceof Date)
         if (!(outcome instanceof Error)) checker.stepStored(site)
       })
-    const checkFailure = (error) => {
-      this.#failuresSeen += 1
-      check(error)
-      this.check(() =>
-        assert.deepEqual(
-          [...this.#running].filter((each) => !this.#lost.has(each)),
-          [],
-          `${site} failed beside them`
-        )
-      )
-      return Promise.reject(error)
-    }
+    const checkFailure = (error) => check(error) ?? this.#noteFailure(site, error)
     return this.#context.step(name, run, { retries }).then((value) => check(value) ?? value, checkFailure)
   }
 }

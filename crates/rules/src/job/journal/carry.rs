@@ -43,6 +43,7 @@ impl Transaction<'_> {
         };
         if let Some(journal) = journal {
             heir.edit().journal = Some(self.copy_journal(journal, &place, &Place::own(heir))?);
+            self.rename_workflow(job, heir);
             if is_dead_letter {
                 self.renew_unreceived(heir, true)?;
             } else if job.row.root.is_none() || job.row.source.is_some() {
@@ -51,6 +52,23 @@ impl Transaction<'_> {
             }
         }
         Ok(())
+    }
+
+    /// A workflow that is named after its queue takes the name of the heir's, since no worker there lists the old one.
+    fn rename_workflow(&self, job: &Job, heir: &mut Job) {
+        let origin = match job.dead_letter_source() {
+            Some(source) => source.queue.clone(),
+            None => self.core.name_of(job.queue.queue),
+        };
+        if heir.row.task.as_deref() == Some(&*origin) {
+            return;
+        }
+        let destination = self.core.name_of(heir.queue.queue);
+        if let Some(workflow) =
+            heir.journal_mut().workflow.as_mut().filter(|workflow| workflow.name == origin)
+        {
+            workflow.name = destination;
+        }
     }
 
     fn copy_journal(&mut self, journal: &Journal, from: &Place, to: &Place) -> RuleResult<Box<Journal>> {

@@ -31,7 +31,10 @@ export async function endThrown(
   const { unsaved } = runner
   const checking = runner.rules.checkThrown(reason, passed, last)
   if (checking) await checking
-  if (runner.rules.holdsFailures) return { ...finalFailure(passed), usesNoAttempt: false }
+  if (runner.rules.holdsFailures) {
+    await storeIfPossible(runner, () => unsaved.saving)
+    return { ...finalFailure(passed), usesNoAttempt: false }
+  }
   const isSnooze = reason instanceof SnoozeError
   if (isSnooze) keepOtherHolds(runner, reason)
   // A child has spent its own retries, so its error is terminal. Only a manual retry runs it again.

@@ -1,10 +1,10 @@
-/** The final failures of a workflow's steps that wait until no other step is running or retrying. */
+/** The final failures of a workflow's steps and calls that wait until no other step is running or retrying. */
 
 import type { Call } from './call.js'
 
 export class HeldFailures {
   readonly #resumes = new Map<Call, () => void>()
-  /** The number of outcomes that the handler had received with its last failure of a step. */
+  /** The number of outcomes that the handler had received with its last such failure. */
   #lastPosition = 0
 
   get calls(): Call[] {
@@ -25,6 +25,10 @@ export class HeldFailures {
 
   add(call: Call, resume: () => void): void {
     this.#resumes.set(call, resume)
+  }
+
+  delete(call: Call): void {
+    this.#resumes.delete(call)
   }
 
   release(call: Call): void {

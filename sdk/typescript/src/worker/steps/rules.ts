@@ -12,7 +12,7 @@ export type Feature = 'signals' | 'retries' | 'race' | 'wait' | 'unwinding_wait'
 export interface StepRules {
   /** Whether the handler must ask for every stored step before anything new starts, and before it ends. */
   readonly expectsEveryStep: boolean
-  /** Whether every failure of a step is final, and waits until no other step is running or retrying. */
+  /** Whether every failure of a step or call is final, and waits until no other step is running or retrying. */
   readonly holdsFailures: boolean
   /** Whether a stop or suspension rejects the steps' promises, so that `finally` runs. Otherwise they stay pending. */
   readonly unwindsSteps: boolean

@@ -89,7 +89,7 @@ export class RunSteps {
     const { call, options, key } = step
     const runner = this.#runner
     do {
-      const isRetry = Boolean(options.retries && call.stored)
+      const isRetry = call.stored !== undefined && (runner.rules.holdsFailures || Boolean(options.retries))
       if (call.stored?.state === 'pending') await runner.park(call)
       if (call.hasLostRace) await runner.untilAwaited(call)
       if (runner.dropIfLate(call, isRetry)) return

@@ -161,6 +161,8 @@ export class StepRunner {
       const start = () => this.work(call, work)
       if (this.history.claim(call)) start()
       else this.#unnumbered.set(call, AsyncResource.bind(start))
+      // It has started once, so it depends on a repeated failure as it did on the first.
+      if (call.stored?.optional) this.unsaved.save()?.catch((error: unknown) => this.halt(error))
     } catch (error) {
       this.#haltAt(call, error)
     }
@@ -183,7 +185,7 @@ export class StepRunner {
         this.callsByError.set(error, call)
       if ('value' in outcome) return call.resolve(outcome.value)
       this.failed.push(call)
-      if (call.kind === 'run') this.#held.noteReceived(this.sequence.position)
+      if (!call.isSleepOrWait && call.stored?.state === 'failed') this.#held.noteReceived(this.sequence.position)
       call.fail(outcome)
     })
   }
@@ -241,6 +243,7 @@ export class StepRunner {
   forget(call: Call): void {
     this.#active.delete(call)
     this.#postponed.delete(call)
+    this.#held.delete(call)
     this.parked.delete(call)
     this.sequence.remove(call)
   }
@@ -251,6 +254,8 @@ export class StepRunner {
    */
   dropIfLate(call: Call, isRetry: boolean): boolean {
     if (this.#handlerState === 'running' || !(isRetry || this.#handlerState === 'threw_replayed')) return false
+    if (this.rules.holdsFailures && this.hasThrown && !call.hasLostRace)
+      this.journal.warn(`${call.label} was not tried again, because the handler had thrown`)
     this.#late.push(call)
     this.forget(call)
     return true

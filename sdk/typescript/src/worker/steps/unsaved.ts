@@ -24,6 +24,11 @@ export class Unsaved {
     return this.#cancellations.length > 0 || [...this.outcomes.keys()].some(({ kind }) => kind === 'run')
   }
 
+  /** The latest save, while it is in flight. */
+  get saving(): Promise<void> | undefined {
+    return this.#saving
+  }
+
   addInput(write: Write | undefined): void {
     this.#input = write
   }

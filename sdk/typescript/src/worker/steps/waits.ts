@@ -52,7 +52,7 @@ export class WaitSteps {
     // Until it is awaited, a race can still cancel it and leave its signal for the next wait.
     if (isCurrent()) await runner.untilAwaited(call)
     if (!isCurrent()) return
-    const order = await sequence.arrive(call)
+    const order = await this.#orderOf(call, wait)
     const { outcome, replay } = screened ?? (await this.#outcomeOf(call, wait))
     if (!call.isFailedWait) runner.noteAdvance()
     const after = call.after?.stored?.number
@@ -93,6 +93,14 @@ export class WaitSteps {
       await runner.park(call)
     }
     return undefined
+  }
+
+  /** A child's failure waits as that of a step does. A timeout must not, since it is there to interrupt. */
+  #orderOf(call: Call, { children }: Wait): Promise<number> {
+    const runner = this.#runner
+    const throws = children && children.returns !== 'settled' && call.stored?.state === 'failed'
+    if (!throws || !runner.rules.holdsFailures) return runner.sequence.arrive(call)
+    return runner.hold(call).then(() => runner.sequence.append(call))
   }
 
   async #replayedOutcome(call: Call, wait: Wait): Promise<Outcome> {

@@ -20,6 +20,7 @@ export interface StoredClass {
   declared: string[] | undefined
 }
 
+const MINIFIED_LENGTH_MAX = 3
 const BUILT_IN = Object.values(BUILT_IN_ERRORS)
 
 /** By `classKey`: the prototype of the latest such error that a step has thrown in this process. */
@@ -85,6 +86,7 @@ function isShared({ settings }: StepRunner, { declared }: StoredClass, prototype
   const others = [...errors.map((type) => type.prototype as object), ...(error ? prototypesOf(error) : [])]
   if (others.some((other) => other !== prototype && namesOf(other).join() === names.join())) return true
   // A minifier keeps the list of classes, and moves their names. The class that had this name then has a new one.
+  if (className(prototype).length > MINIFIED_LENGTH_MAX) return false
   const successor = declared?.length === errors.length ? errors[declared.indexOf(className(prototype))] : undefined
   return successor !== undefined && !declared?.includes(successor.name)
 }

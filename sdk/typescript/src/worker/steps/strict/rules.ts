@@ -94,14 +94,19 @@ export class StrictRules implements StepRules {
     return { ...given, retries: given.retries ?? this.#retries }
   }
 
-  checkChildren({ label, stored }: Call, { jobs, digests }: Children): void {
+  checkChildren({ name, label, stored }: Call, { jobs, digests }: Children): void {
     if (!stored) return
     const earlier = stored.replay?.digests
     const isSame =
       stored.call?.total === jobs.length &&
       digests?.contents.ordered === earlier?.contents.ordered &&
       digests?.ids?.ordered === earlier?.ids?.ordered
-    if (!isSame) throw this.#departure(`${label} has other children than in an earlier run`)
+    if (isSame) return
+    if (stored.optional) {
+      const remedy = 'to send them as well, put what has changed into its name, and retry the job'
+      throw refusal(name, `its children have changed since a retry ran an earlier step again; ${remedy}`, 'call')
+    }
+    throw this.#departure(`${label} has other children than in an earlier run`)
   }
 
   onMissing(step: StoredStep): void {
