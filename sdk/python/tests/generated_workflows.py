@@ -9,7 +9,7 @@ from decimal import Decimal
 from generated_handlers import SIGNALS, Block, Wait
 from generated_runs import Declined, World
 
-from millpond import SnoozeError, current_job
+from millpond import CallError, SnoozeError, current_job
 
 # The other branches of these can still be waiting when the block has ended.
 ABANDONING = ("gather", "wait_first")
@@ -180,6 +180,16 @@ class WorkflowWorld(World):
             del self.open_steps[site]
         self.oracle.expect(repr(result) == repr((site, Decimal("1.10"))), f"not restored: {result!r}")
         return site
+
+    async def calls(self, node, site):
+        try:
+            await super().calls(node, site)
+        except CallError:
+            [entry] = [each for each in self.journal.steps.values() if each["name"] == site]
+            is_alone = not self.running or entry.get("optional")
+            self.oracle.expect(is_alone, f"the failure of {site} has arrived beside {self.running}")
+            self.failures.append(site)
+            raise
 
     def check_alone(self, site):
         entries = {each["name"]: each for each in self.journal.steps.values()}

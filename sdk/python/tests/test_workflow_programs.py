@@ -137,6 +137,50 @@ def test_a_retry_does_not_run_a_step_that_had_failed_beside_a_compensated_one(lo
     assert (handle.get().state, service.effects) == ("failed", ["cancel"])
 
 
+def test_a_failed_call_waits_for_the_step_beside_it(local, drain):
+    service = Service(flight=2)
+
+    @local.workflow
+    async def trip():
+        job = current_workflow()
+        hotel = job.acall("hotel", local.job_queue("idle").prepare())
+        try:
+            await asyncio.gather(hotel, job.astep("flight", book))
+        except CallError:
+            await job.astep("cancel", service.do, "cancel")
+
+    def book():
+        idle = local.job_queue("idle")
+        if service.outages["flight"] == 1:
+            idle.cancel_jobs([each.id for each in idle.find_jobs()])
+        return service.do("flight")
+
+    trip.enqueue()
+    drain()
+    assert service.effects == ["flight", "cancel"]
+
+
+def test_a_named_step_that_fails_again_stays_compensated_and_other_children_need_another_name(local, drain):
+    service = Service(ship=2)
+    mail = local.task(name="mail")(lambda text: text)
+
+    @local.workflow(retry_limit=0)
+    def order():
+        job = current_workflow()
+        try:
+            status = job.step("ship", service.do, "ship")
+        except Outage:
+            job.call("mail", mail.prepare("refunded"))
+            raise
+        job.call("mail", mail.prepare(status))
+
+    handle = order.enqueue()
+    assert drain() and handle.retry(steps=["ship"]) and drain() and handle.retry() and drain()
+    assert (failure(handle)["message"], service.effects) == ("ship", [])
+    assert handle.retry(steps=["ship"]) and drain()
+    assert "put what has changed into the call's name" in failure(handle)["message"]
+
+
 def test_snoozes_a_semaphore_and_a_finally_block_work_in_parallel_steps(local, drain):
     service = Service(b=1)
     snoozes = Counter(a=5, c=5)

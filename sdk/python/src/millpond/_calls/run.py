@@ -31,14 +31,18 @@ def run_call(steps: Steps, lane: Lane, request: CallRequest) -> Operation[Any]:
         if not request.detached:
             steps.failures.expect_receipt(call)
         yield from _until_ended(steps, lane, call, request, fields)
-        # However long the outcomes take to read, later ones must not overtake them.
-        lane.hold(call)
+        raises = call.state == "failed" and not request.return_exceptions
+        is_held = raises and steps.rules.holds_failures and call.order is None
+        if not is_held:
+            # However long the outcomes take to read, later ones must not overtake them.
+            lane.hold(call)
         with lane.working(call):
             outcome = yield from read_outcomes(steps, call.entry, request)
-        yield from lane.deliver(call)
+        yield from steps.deliver_failure(lane, call) if is_held else lane.deliver(call)
         if isinstance(outcome, UnusableOutcome):
             steps.gate.fail(str(outcome))
-        waits.record_receipt(steps, call)
+        if not is_held:
+            waits.record_receipt(steps, call)
         if isinstance(outcome, Exception):
             steps.failures.add(call, outcome)
             raise outcome

@@ -120,6 +120,8 @@ class Failures:
         may_run_again = not is_terminal or (bool(unknown) and not attempt.rules.forbids_retry(error))
         known = [call for call in repeated if call not in unknown]
         runs_again = bool(repeated) and may_run_again and (yield from self._are_old(known))
+        if self._rules.holds_failures:
+            self._warn_of_abandoned_retries()
         if not isinstance(error, SnoozeError):
             self._warn(calls, repeated, unknown if runs_again else [], has_run_steps)
         elif not calls and not has_run_steps:
@@ -200,6 +202,13 @@ class Failures:
             self._writer.warn(
                 f"the attempt failed after the stored failure or timeout of {last.key.name!r}, which {remedy}"
             )
+
+    def _warn_of_abandoned_retries(self) -> None:
+        for call in self._retried:
+            if call.state in ("pending", "absent") and not (call.task and call.task.cancelling()):
+                self._writer.warn(
+                    f"step {call.key.name!r} is not tried again in this run, because the workflow has raised"
+                )
 
     def _warn_of_snooze(self) -> None:
         if replayed := [call for call in self.raised.calls if call.is_replayed and call.key.kind == "run"]:

@@ -119,7 +119,7 @@ class LoopLane(Lane):
         self._parked: set[Call] = set()
         self._starting: list[Call] = []
         self._failed: dict[Call, None] = {}
-        """The steps whose failures wait for the others, in the order in which they failed."""
+        """The steps and calls whose failures wait for running steps, in the order in which they failed."""
         self._arrived: set[Call] = set()
         """The ended sleeps and waits that have no order yet."""
         self._placed: set[Call] = set()
@@ -320,7 +320,9 @@ class LoopLane(Lane):
             self._starting.clear()
 
     def _has_running_step(self) -> bool:
-        return any(call.key.kind == "run" and call not in self._failed for call in self._journal.calls.copy().values())
+        """Includes a failed call that is still reading its outcomes."""
+        calls = (call for call in self._journal.calls.copy().values() if call not in self._failed)
+        return any(call.key.kind == "run" or call.state == "failed" for call in calls)
 
     def _first(self) -> Call | None:
         while self._queue and self._queue[0][2] not in self._placed:

@@ -57,7 +57,7 @@ class StepRules(Protocol):
 
     default_retries: int | None
     holds_failures: bool
-    """Whether a step's failure is stored at once, and received in its stored form when no other step is running."""
+    """Whether a failed step or call is received in its stored form, and only when no other step is running."""
     stores_cancellations: bool
     """Whether a step that a timer has cancelled gets that as its outcome."""
 

@@ -68,6 +68,8 @@ class Steps:
         self._refused_calls = 0
         self._awaited_at_refusal: dict[object, object] = {}
         self._lanes: dict[object, Lane] = {}
+        self._compensated: list[Write] = []
+        """The receipts that preceded an optional step. That starts nothing, but it has already reacted to them."""
         self._has_run_steps = False
         self._has_raised = False
         self._has_failed_by_replay = False
@@ -106,7 +108,10 @@ class Steps:
                 if self.gate.is_open:
                     task = current_task() if isinstance(lane, LoopLane) else None
                     self.rules.note_start(lane, kind, names)
-                    return [self.journal.open(kind, name, self.rules.cause_in(lane), task) for name in names]
+                    calls = [self.journal.open(kind, name, self.rules.cause_in(lane), task) for name in names]
+                    if any(call.entry.get("optional") for call in calls):
+                        self._compensated = self.writer.unsaved
+                    return calls
                 self.suspension.note_late_branch()
             if self._is_settled:
                 yield from self.suspension.wake_for_late_branch(is_settled=True)
@@ -122,6 +127,12 @@ class Steps:
 
     def defer(self, write: Write) -> None:
         self.writer.defer(write, self.journal.position)
+
+    def deliver_failure(self, lane: Lane, call: Call) -> Operation[None]:
+        """Also receives the failures beside it. A manual retry would otherwise run them after their compensation."""
+        for each in (yield from lane.deliver_alone(call)):
+            # Even a call that is already open stores the receipt before it starts.
+            self.writer.defer(Write(each, {"number": each.entry["number"], "order": each.order}, has_replay=False), 0)
 
     def note_effect(self) -> None:
         self._has_run_steps = True
@@ -189,6 +200,8 @@ class Steps:
         try:
             if self.attempt.is_cancelled:
                 return Blame({})
+            if self._compensated and not self.waits_for_release:
+                yield from self.writer.write([write for write in self.writer.unsaved if write in self._compensated])
             if self.gate.is_suspended:
                 yield from self._save_for_next_run()
             elif self.gate.refusal and self.gate.verdict is self.gate.refusal:

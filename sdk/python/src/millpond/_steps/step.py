@@ -71,7 +71,7 @@ class _Step:
                 yield from self._try()
             if call.order is None:
                 self._steps.failures.note_retry(call)
-                self._record_receipts((yield from self._lane.deliver_alone(call)))
+                yield from self._steps.deliver_failure(self._lane, call)
             else:
                 yield from self._lane.deliver(call)
         except asyncio.CancelledError as cancellation:
@@ -94,7 +94,7 @@ class _Step:
 
     @property
     def _is_retry(self) -> bool:
-        return bool(self._retries and self._call.entry)
+        return bool((self._retries or self._steps.rules.holds_failures) and self._call.entry)
 
     @property
     def _try_number(self) -> int:
@@ -198,13 +198,6 @@ class _Step:
         yield Shielded(self._store(fields, None, has_replay="replay" in fields))
         if self._call.state != "failed":
             yield from self._steps.announce_retry(self._attempt, self._name, error, self._duration)
-
-    def _record_receipts(self, calls: list[Call]) -> None:
-        """Includes the failures beside this one. A manual retry would otherwise run them after their compensation."""
-        for call in calls:
-            receipt = Write(call, {"number": call.entry["number"], "order": call.order}, has_replay=False)
-            # Even a call that is already open stores it before it starts.
-            self._steps.writer.defer(receipt, 0)
 
     def _store_last_try(self, fields: Wire, feature: str) -> Operation[None]:
         """While a circuit breaker is open, the server refunds the try, and the step has no outcome after all."""

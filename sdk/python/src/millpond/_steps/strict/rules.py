@@ -85,6 +85,9 @@ class StrictRules:
             self._depart(missing, f"reached {label(reached.key) if reached else 'complete()'}")
 
     def check_children(self, name: str, change: Change, problem: str) -> None:
+        if self._journal.calls[StepKey("call", name, 1)].entry.get("optional"):
+            # No release would match, because the retried step has changed the inputs.
+            self._gate.fail(f"{problem}, before a manual retry; put what has changed into the call's name")
         depart(self._gate, f"{problem}; compute its inputs in a step, and guard a change of the code with job.version")
 
     def screen_signals(self, wait: Call, load: Callable[[object], object]) -> Operation[None]:
