@@ -32,10 +32,7 @@ impl From<Rejection> for ApiError {
                 of_state(format!("dead letters of {queue} go to {to}: redrive them from there"))
             }
             R::DeadLetterQueueInvalid { name, problem } => dead_letter_queue_invalid(&name, problem),
-            R::DedupLimit { limit } => {
-                let detail = format!("the limit of {limit} idempotency keys is reached");
-                Self::limited(ErrorCode::DedupLimit, detail, limit)
-            }
+            R::DedupLimit { limit } => dedup_limit(limit),
             R::EtagMismatch { current } => etag_mismatch(current),
             R::EventConflict(index) => event_conflict(index),
             R::FetchRepeated(number) => fetch_repeated(number),
@@ -207,6 +204,11 @@ fn queue_limit(what: &str, limit: usize) -> ApiError {
 fn room(code: ErrorCode, what: &str, held: u64, more: u64, limit: u64) -> ApiError {
     let detail = format!("the environment holds {held} {what} and this request adds {more}, limit {limit}");
     ApiError::quota(code, detail, limit)
+}
+
+fn dedup_limit(limit: u64) -> ApiError {
+    let detail = format!("the limit of {limit} idempotency keys is reached");
+    ApiError::limited(ErrorCode::DedupLimit, detail, limit)
 }
 
 fn run_limit(limit: usize) -> ApiError {
