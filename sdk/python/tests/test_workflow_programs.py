@@ -319,7 +319,7 @@ def test_a_signal_that_does_not_fit_is_passed_by_later_ones_and_kept_for_a_relea
     assert drain() and handle.result(0) == ["by='ada'", "yes"]
 
 
-def test_a_dead_letter_keeps_the_workflow_and_a_redrive_renews_its_failure(local, drain, millpond_server):
+def test_a_dead_letter_keeps_the_workflow_and_a_redrive_renews_its_failure(local, drain):
     service = Service(ship=3)
     reasons = []
     cleanup = local.task(name="cleanup")(lambda: reasons.append(current_job().failure.error["message"]))
@@ -330,7 +330,7 @@ def test_a_dead_letter_keeps_the_workflow_and_a_redrive_renews_its_failure(local
         return [job.step(name, service.do, name) for name in ("charge", "ship")], job.version
 
     order.enqueue()
-    pytest.raises(Outage, millpond_server.drain)
+    assert [job.queue for job in drain()] == ["default", "default"], "the dead letter has no handler"
     local.job_queue("dead").redrive()
     assert [["charge", "ship"], 2] in [job.output for job in drain()]
     assert (service.effects, reasons) == (["charge", "ship"], ["ship"])

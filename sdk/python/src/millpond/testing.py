@@ -185,7 +185,8 @@ class TestServer:
             owners = [registry for registry in newest_first if queue in registry.queues]
             # `using(queue=...)` can put a task in any queue, but the jobs of other programs must stay.
             first = yield from self._inspector.job_queue(queue)._find_jobs(states=["created", "retry"], limit=1)
-            if not (owners := owners or [each for job in first for each in newest_first if each.has_task_of(job.raw)]):
+            guests = (each for job in first for each in newest_first if each.has_task_of(job.raw))
+            if not (owners := owners or [each for each in guests if not each.has_dead_letters_in(queue)]):
                 continue
             # Not every owner, because the application of an earlier test can still exist.
             for registry in (_registry_for(job.raw, owners[0], newest_first) for job in first):

@@ -258,6 +258,11 @@ class Registry:
             declaration["workflows"] = workflows
         return declaration
 
+    def has_dead_letters_in(self, queue: str) -> bool:
+        """Returns whether a task has this queue as its `dead_letter`, so that the queue cannot run tasks."""
+        tasks = self.client.task_options | self.client.task_finder()
+        return any(options.get("dead_letter") == queue for each in tasks.values() for options in each.values())
+
     def task_of(self, job: Wire) -> str | None:
         return job["queue"] if job["queue"] in self.queue_tasks else task_name(job)
 
