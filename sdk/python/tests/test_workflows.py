@@ -6,6 +6,7 @@ import inspect
 import json
 import sys
 import traceback
+from collections import namedtuple
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, date, datetime
@@ -39,6 +40,11 @@ class Declined(Exception):
 @dataclasses.dataclass
 class Row:
     id: int
+
+
+class Cents(namedtuple("Cents", "amount")):
+    def __new__(cls, amount):
+        return super().__new__(cls, amount * 100)
 
 
 class Tagged(BaseModel):
@@ -87,6 +93,15 @@ async def two_waits(job):
     await asyncio.gather(job.areceive_signal("ok"), job.areceive_signal("ok"))
 
 
+async def awaiting_failure(job):
+    async def later(task):
+        await asyncio.sleep(5)
+        await task
+
+    tasks = [asyncio.create_task(job.using(retries=0).astep(name, throw, Declined())) for name in "ab"]
+    await job.astep("c", later, tasks[1])
+
+
 def local_class(job):
     job.step("a", dataclasses.make_dataclass("Local", []))
 
@@ -103,6 +118,7 @@ REFUSALS = [
     (lambda job: job.step("a", lambda: "x" * (1 << 20)), "its result has 1048578 bytes, limit 1048576"),
     (lambda job: job.step("a", lambda: (each for each in "ab")), "step 'a' returned a generator"),
     (local_class, "a class that its module does not have under that name"),
+    (awaiting_failure, "step 'c' awaits 'b', whose failure waits for the running steps; await that in the workflow"),
     (in_thread, "step 'a' is called from a second thread"),
     (in_timeout, "step 'a' is inside an asyncio timeout"),
     (gathered_in_timeout, "step 'a' is inside an asyncio timeout"),
@@ -167,6 +183,10 @@ def test_later_code_does_not_get_nothing_for_a_discarded_result():
     assert world.run() == "suspend"
     options.clear()
     assert world.run() == "terminal" and "result_type=None discarded" in str(world.execution.error)
+
+
+def test_a_named_tuple_does_not_convert_its_values_again():
+    assert simulate(lambda job: job.step("price", Cents, 1).amount).result() == 100
 
 
 def test_a_frozen_time_is_restored():
@@ -238,6 +258,56 @@ def test_a_caught_error_has_its_class_and_data():
 def test_using_a_part_of_an_error_that_was_not_stored_fails_the_job(read, part):
     message = f"the error of step 'call' is stored without {part}; read that inside the step"
     assert catch(http_error(), read)["message"] == message
+
+
+def test_a_step_can_raise_an_error_whose_cause_has_parts_that_were_not_stored():
+    response = httpx.Response(404, request=httpx.Request("GET", "http://mock/"))
+
+    def fall_back(error):
+        raise Declined from error
+
+    def workflow(job):
+        try:
+            job.using(retries=0).step("get", response.raise_for_status)
+        except httpx.HTTPStatusError as error:
+            try:
+                job.using(retries=0).step("fallback", fall_back, error)
+            except Declined as declined:
+                return declined.__cause__.response.status_code
+
+    assert simulate(workflow).result() == 404
+
+
+def test_a_step_that_raises_stop_iteration_is_retried_and_does_not_run_after_its_compensation():
+    effects = []
+
+    def workflow(job):
+        try:
+            job.using(retries=1).step("find", lambda: next(iter(effects.append("find") or ())))
+        except RuntimeError as error:
+            job.step("undo", effects.append, "undo")
+            job.sleep_for("nap", 60)
+            return type(error.__cause__).__name__
+
+    assert (simulate(workflow).result(), effects) == ("StopIteration", ["find", "find", "undo"])
+
+
+@pytest.mark.parametrize("is_call", [False, True])
+def test_a_replayed_compensation_saves_the_failure_before_it_at_once(is_call):
+    orders = []
+
+    async def workflow(job):
+        try:
+            await job.using(retries=0).astep("ship", throw, Declined())
+        except Declined:
+            await (job.acall_all("refund", []) if is_call else job.astep("refund", int))
+            orders.append(world.journal.failures_named(["ship"])[0]["order"])
+            raise
+
+    world = simulate(workflow)
+    assert world.run() == "terminal"
+    world.journal.reopen_named(["ship"])
+    assert world.run() == "terminal" and orders[1] > orders[0]
 
 
 def test_groups_causes_and_validation_errors_are_restored():
@@ -374,6 +444,35 @@ def test_a_slow_branch_has_ten_seconds_to_ask_for_its_step(seconds, verb):
     assert world.run() == "suspend"
     delay[0] = seconds
     assert world.run() == verb
+
+
+def test_a_slow_branch_asks_for_its_step_before_the_replayed_winner_of_its_race_cancels_it():
+    async def slow(job):
+        await asyncio.sleep(1)
+        await job.using(retry_delay=86400).astep("slow", throw, Declined())
+
+    async def workflow(job):
+        await job.race([slow(job), job.asleep_for("limit", 60)])
+        await job.asleep_for("nap", 60)
+        return "late"
+
+    assert simulate(workflow).result() == "late"
+
+
+def test_a_slow_branch_asks_for_its_wait_before_a_replay_reaches_the_end():
+    errors = [Declined()]
+
+    async def slow(job):
+        await asyncio.sleep(1)
+        await job.areceive_signal("stop")
+
+    async def workflow(job):
+        branch = asyncio.create_task(slow(job))
+        await job.asleep_for("limit", 60)
+        await job.astep("last", int)
+        return throw(errors.pop()) if errors else branch.done()
+
+    assert simulate(workflow).result() is False
 
 
 def test_a_departure_is_found_before_complete():

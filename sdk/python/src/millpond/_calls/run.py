@@ -36,6 +36,7 @@ def run_call(steps: Steps, lane: Lane, request: CallRequest) -> Operation[Any]:
         if not is_held:
             # However long the outcomes take to read, later ones must not overtake them.
             lane.hold(call)
+        yield from steps.save_before_optional(lane, call)
         with lane.working(call):
             outcome = yield from read_outcomes(steps, call.entry, request)
         yield from steps.deliver_failure(lane, call) if is_held else lane.deliver(call)

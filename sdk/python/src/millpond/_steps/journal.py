@@ -1,15 +1,20 @@
 """The stored steps as one run sees them: which entry belongs to a call, and which outcome comes next."""
 
 import asyncio
+import bisect
 import itertools
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable
+from datetime import datetime, timedelta
 from typing import Any
 
 from .._options import parse_duration
 from .._records import Wire, replay_of
 from .call import Call, StepKey, key_of
+
+# A step's start is computed from its rounded duration.
+_TIME_ERROR = timedelta(milliseconds=50)
 
 
 class Journal:
@@ -92,11 +97,13 @@ class Journal:
 
     def require(self, is_required: Callable[[Wire], bool], grace: float) -> None:
         """Makes the run wait for a call of each such entry, and no other. Those without an order precede anything new."""
-        entries = ((key, step) for key, step in self._entries.items() if is_required(step))
-        self._required = sorted(
-            ((step.get("order") or self._last_order + 0.5, key) for key, step in entries), reverse=True
-        )
-        self._expected = self._required.copy()
+        entries = {key: step for key, step in self._entries.items() if is_required(step)}
+        places = {key: step.get("order") or self._last_order + 0.5 for key, step in entries.items()}
+        self._required = sorted(((place, key) for key, place in places.items()), reverse=True)
+        # An outcome can cancel a slow branch or end the run, so it waits for the entries that had started before it.
+        place_of_start = _start_places(list(self._entries.values()))
+        starts = [(start, key) for key, step in entries.items() if (start := place_of_start(step)) < places[key]]
+        self._expected = sorted(self._required + starts, reverse=True)
         self._grace = grace
 
     def first_missing(self, below: float = math.inf) -> StepKey | None:
@@ -157,6 +164,14 @@ class Journal:
         if "order" in entry:
             return entry["order"] or None
         return 0 if entry["kind"] == "run" or entry["end_time"] <= self._last_unordered_start else None
+
+
+def _start_places(steps: list[Wire]) -> Callable[[Wire], float]:
+    """Returns a function that places a step's start after each ordered outcome on which it can have depended."""
+    time = datetime.fromisoformat
+    ends = sorted((time(step["end_time"]), step["order"]) for step in steps if step.get("order") and "end_time" in step)
+    orders = [0, *itertools.accumulate((order for _, order in ends), max)]
+    return lambda step: float(orders[bisect.bisect(ends, (time(step["start_time"]) + _TIME_ERROR, math.inf))] + 0.5)
 
 
 def _is_unordered(step: Wire) -> bool:

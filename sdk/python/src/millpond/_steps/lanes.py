@@ -20,6 +20,7 @@ from .branches import Activity, Branches
 from .call import Call, Park
 from .gate import Gate
 from .journal import Journal
+from .timeouts import awaited_by
 from .writer import POLL_INTERVAL
 
 CHECK_INTERVAL = 0.02
@@ -30,6 +31,7 @@ GRACE = 2.0
 BUSY_WAIT = 30.0
 # The iterations of the loop after which a reaction counts as complete. A branch can spin on `sleep(0)`.
 _TURNS_MAX = 64
+_DEADLOCK_INTERVAL = 1.0
 
 
 class Lane:
@@ -200,10 +202,10 @@ class LoopLane(Lane):
     def deliver_alone(self, call: Call) -> Operation[list[Call]]:
         if not self._is_alone(call):
             self._failed[call] = None
-            yield from self._park(call)
+            yield from self._park_failure(call)
             # A branch that awaited something else can have started a step since the release.
             while call.order is None and self._has_running_step():
-                yield from self._park(call)
+                yield from self._park_failure(call)
         is_first = call.order is None
         yield from super().deliver_alone(call)
         self._note_order(call)
@@ -269,6 +271,25 @@ class LoopLane(Lane):
         self._schedule()
         while call in self._parked:
             yield Park(call)
+
+    def _park_failure(self, call: Call) -> Operation[None]:
+        """The first failure looks for a deadlock on behalf of all."""
+        self._parked.add(call)
+        self._schedule()
+        while call in self._parked:
+            self._gate.check_verdict()
+            if next(iter(self._failed)) is call:
+                self._refuse_deadlock()
+            yield Park(call, _DEADLOCK_INTERVAL)
+
+    def _refuse_deadlock(self) -> None:
+        failed: dict[object, Call] = {call.task: call for call in self._failed}
+        for step in self._working:
+            for task in failed.keys() & awaited_by(step.task) if step.task else ():
+                self._gate.fail(
+                    f"step {step.key.name!r} awaits {failed[task].key.name!r}, whose failure waits for the running "
+                    "steps; await that in the workflow, before the step"
+                )
 
     def _release(self, call: Call) -> None:
         self._held_since = math.inf

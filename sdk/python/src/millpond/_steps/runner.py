@@ -134,6 +134,14 @@ class Steps:
             # Even a call that is already open stores the receipt before it starts.
             self.writer.defer(Write(each, {"number": each.entry["number"], "order": each.order}, has_replay=False), 0)
 
+    def save_before_optional(self, lane: Lane, call: Call) -> Operation[None]:
+        """Stores the receipts that a replayed compensation follows, since the run may never reach its end."""
+        if call.entry.get("optional"):
+            if call.is_replayed:
+                lane.hold(call)
+            with lane.working(call):
+                yield from self.writer.flush_before(call)
+
     def note_effect(self) -> None:
         self._has_run_steps = True
 

@@ -69,6 +69,7 @@ class _Step:
                 if call.state == "pending":
                     yield from self._steps.suspension.until_one_ends(self._lane, [call])
                 yield from self._try()
+            yield from self._steps.save_before_optional(self._lane, call)
             if call.order is None:
                 self._steps.failures.note_retry(call)
                 yield from self._steps.deliver_failure(self._lane, call)
@@ -133,6 +134,9 @@ class _Step:
                 if self._attempt.is_cancelled and self._steps.rules.holds_failures:
                     # It is not stored, so a workflow must not compensate for it.
                     self._gate.check_verdict()
+                if isinstance(self._error, StopIteration) and self._steps.rules.holds_failures:
+                    # Python has replaced it with a RuntimeError, as it does for a coroutine.
+                    self._error = error
                 if error is not self._error or error is self._gate.verdict or self._attempt.is_cancelled:
                     raise
                 yield from self._fail(error)

@@ -43,7 +43,7 @@ class Timeouts:
         }:
             expiry = min(self._expiries.get(task) or _block_expiry(task), timers.get(task, math.inf))
             if expiry < math.inf:
-                inside = _awaited_by(task)
+                inside = awaited_by(task)
                 calls = [call for call in waiting if call.task in inside]
                 if calls and all(expiry < self._ends.get(call, -math.inf) for call in calls):
                     return calls[0]
@@ -58,7 +58,7 @@ def is_inside_timeout(branches: Branches, task: asyncio.Task[Any]) -> bool:
     outer = [each for each in timers if isinstance(each, asyncio.Task) and branches.is_awaited(each)]
     if branches.main and _block_expiry(branches.main) < math.inf:
         outer.append(branches.main)
-    return any(task in _awaited_by(each) for each in outer if each is branches.main or branches.owns(each))
+    return any(task in awaited_by(each) for each in outer if each is branches.main or branches.owns(each))
 
 
 def scheduled_timeouts(loop: asyncio.AbstractEventLoop) -> dict[object, float]:
@@ -82,7 +82,7 @@ def _block_expiry(task: asyncio.Task[Any]) -> float:
     return min((timer.when() for timer in timers if timer and hasattr(timer, "when")), default=math.inf)
 
 
-def _awaited_by(task: asyncio.Task[Any]) -> set[object]:
+def awaited_by(task: asyncio.Task[Any]) -> set[object]:
     """Returns the task and the futures that it awaits, directly or through others, up to any `shield`."""
     found: set[object] = set()
     pending: list[object] = [task]

@@ -5,6 +5,7 @@ Viewers can read a stored error, so credentials are left out, as is whatever can
 
 from collections.abc import Iterator
 from contextlib import suppress
+from contextvars import ContextVar
 from pathlib import PurePath
 from typing import Any, NoReturn
 
@@ -16,13 +17,16 @@ from ..error_data import StoredHeaders, data_of, fields_of, has_credential, is_a
 from ..error_state import STAND_IN, create_error, note_origin, state_of
 from ..gate import Gate
 from .departure import depart, depart_without_class
-from .unstored import Unstored
+from .unstored import Unstored, parts_of
 from .values import MissingClass, Unstorable, ValueCodec, shown_name
 
 # In bytes, of which each value uses a few. With the rest of a request, it is below the default limit of nginx.
 _BUDGET = 500_000
 _VALUE_COST = 8
 _DEPTH_MAX = 12
+
+_is_dumping = ContextVar("millpond_is_dumping", default=False)
+"""Whether a step's error is being stored, which can have a restored one as its cause."""
 
 
 class _TooLarge(Exception):
@@ -35,12 +39,15 @@ class _Secret(str):
 
 def dump_error(gate: Gate, name: str, error: BaseException) -> Wire:
     """Returns the fields of `replay`."""
+    token = _is_dumping.set(True)
     try:
         return {"error": _ErrorCodec(gate, name).dump_error(error)}
     except Unstorable as problem:
         return {"unstorable": str(problem)}
     except Exception:  # noqa: BLE001 - an exception's own attributes can raise anything
         return {"unstorable": shown_name(type(error))}
+    finally:
+        _is_dumping.reset(token)
 
 
 def load_error(gate: Gate, entry: Wire) -> BaseException:
@@ -139,6 +146,9 @@ class _ErrorCodec(ValueCodec):
         kind = type(value)
         if issubclass(kind, BaseException):
             return self.dump_error(value)
+        if kind is Unstored:
+            description, fields = parts_of(value)
+            return ["unstored", description, self.dump(fields)]
         if is_address(value):
             is_path = isinstance(value, PurePath) and not has_credential(str(value))
             return super().dump_object(value) if is_path else self.dump(_without_query(value))
@@ -199,7 +209,7 @@ class _ErrorCodec(ValueCodec):
 
     def _refuse(self, part: str) -> NoReturn:
         message = f"the error of step {self._name!r} is stored without {part}; read that inside the step"
-        if self._is_delivered and self._gate.is_open:
+        if self._is_delivered and self._gate.is_open and not _is_dumping.get():
             self._gate.fail(message)
         # The SDK and error reporters also read the error, before and after the workflow has it.
         raise AttributeError(message)

@@ -35,3 +35,9 @@ class Unstored(Placeholder):
     def _use(self) -> NoReturn:
         refuse: Callable[[str], NoReturn] = vars(self)["_refuse"]
         refuse(self._description)
+
+
+def parts_of(value: Unstored) -> tuple[str, dict[str, Any]]:
+    """Returns its description and fields."""
+    fields = {name: each for name, each in vars(value).items() if name not in ("_refuse", "_description")}
+    return vars(value)["_description"], fields

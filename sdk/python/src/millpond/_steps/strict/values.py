@@ -74,7 +74,11 @@ class ValueCodec(Codec):
         return super().load(dumped)
 
     def load_object(self, tag: str, name: str, state: list[Any]) -> Any:
-        if tag == "dataclass" and dataclasses.is_dataclass(kind := class_at(name)):
+        kind: Any = class_at(name)
+        if tag == "namedtuple" and kind._fields == tuple(state[0]):
+            # The `__new__` of a subclass could convert the values a second time.
+            return tuple.__new__(kind, state[0].values())
+        if tag == "dataclass" and dataclasses.is_dataclass(kind):
             state = [state[0] | _added_defaults(kind, state[0])]
         return super().load_object(tag, name, state)
 
