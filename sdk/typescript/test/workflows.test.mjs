@@ -1,6 +1,7 @@
 // Workflows on real workers. The tests run side by side, since a departure is found only after its grace period.
 
 import assert from 'node:assert/strict'
+import { randomUUID } from 'node:crypto'
 import { after, before, describe, test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import { Millpond, RetryAfterError, SnoozeError, TerminalError } from 'millpond'
@@ -156,6 +157,46 @@ describe('workflows', { concurrency: true }, () => {
     const { handle, effects } = await run(t, handler, { retryLimit: 0, others })
     await handle.retry()
     assert.deepEqual([(await ended(handle)).state, effects], ['completed', ['flight', 'cancel', 'refund']])
+  })
+
+  test('a named call does not start after the handler has thrown the failure of a step', async (t) => {
+    let children = 0
+    const others = (app) =>
+      app.task(`hotel${++names}`, { ...QUICK, retryLimit: 0 }, () => (++children === 1 ? boom() : 'booked'))
+    const flight = failing(1)
+    const together = (job, act, hotel) => {
+      const calling = job.call('hotel', hotel.prepare())
+      const failsLater = () =>
+        eventually('the call fails', async () => (await handle.steps()).some(({ state }) => state === 'failed')).then(
+          flight
+        )
+      return Promise.all([calling, act('flight', failsLater)]).catch((error) =>
+        act('refund').then(() => Promise.reject(error))
+      )
+    }
+    const { task, warnings } = await deploy(t, together, { retryLimit: 0, others })
+    const handle = task.job(randomUUID())
+    await task.enqueue(undefined, { id: handle.id })
+    await ended(handle)
+    await handle.retry({ steps: ['hotel'] })
+    assert.deepEqual([(await ended(handle)).state, children], ['failed', 1])
+    assert.match(warnings.join(), /call "hotel" was not tried again/)
+  })
+
+  test('a compensation from before a named retry does not pass for that of a later failure', async (t) => {
+    const steps = { charge: failing(1), ship: failing(1) }
+    const handler = (_, act) =>
+      act('charge', steps.charge)
+        .then(() => act('ship', steps.ship))
+        .catch((error) => act('refund').then(() => Promise.reject(error)))
+    const { handle, effects } = await run(t, handler, { retryLimit: 0 })
+    await handle.retry({ steps: ['charge'] })
+    assert.match(
+      (await ended(handle)).output.message,
+      /^step "refund": it ran before a manual retry.* the failure of step "ship"/
+    )
+    await handle.retry()
+    assert.deepEqual([(await ended(handle)).state, effects], ['completed', ['refund', 'charge', 'ship']])
   })
 
   test('a call whose children a named retry has changed fails at once', async (t) => {

@@ -106,7 +106,7 @@ export class HandlerSteps {
   enterWorkflow(handler: () => unknown): unknown {
     const { runner } = this.#open()
     try {
-      ;(runner.rules as StrictRules).checkJournal(this.#stored.steps)
+      ;(runner.rules as StrictRules).checkJournal()
     } catch (departure) {
       throw runner.halt(departure)
     }

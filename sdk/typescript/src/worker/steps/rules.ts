@@ -28,6 +28,8 @@ export interface StepRules {
   readonly signals?: SignalScreen
   /** Throws if the handler may not make this call. */
   checkCall?(call: Call): void
+  /** Throws if an outcome from before a manual retry no longer fits the handler's path. */
+  checkOptional?(call: Call): void
   /** Throws if the caller may not await it. */
   checkAwaited?(call: Call): void
   /** Checks the options of a step, and returns them with their defaults. */

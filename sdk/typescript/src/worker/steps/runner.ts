@@ -159,7 +159,9 @@ export class StepRunner {
       this.journal.throwIfEnded()
       const work = prepare(call)
       const start = () => this.work(call, work)
-      if (this.history.claim(call)) start()
+      const isNumbered = this.history.claim(call)
+      if (call.stored?.optional) this.rules.checkOptional?.(call)
+      if (isNumbered) start()
       else this.#unnumbered.set(call, AsyncResource.bind(start))
       // It has started once, so it depends on a repeated failure as it did on the first.
       if (call.stored?.optional) this.unsaved.save()?.catch((error: unknown) => this.halt(error))

@@ -41,7 +41,8 @@ export class WaitSteps {
       return runner.deliver(call, await this.#replayedOutcome(call, wait))
     }
     if (this.#followsReplay(call, wait)) await runner.postpone(call)
-    if (wait.children && runner.dropIfLate(call, false)) return
+    const isRetry = runner.rules.holdsFailures && call.stored?.superseded === true
+    if (wait.children && runner.dropIfLate(call, isRetry)) return
     const creating = this.#create(call, wait, this.#requests.get(call))
     this.#requests.set(call, creating)
     // A new wait can find a signal that precedes other outcomes, so they wait. Sending children delays nothing.

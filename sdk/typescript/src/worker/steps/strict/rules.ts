@@ -33,6 +33,7 @@ export class StrictRules implements StepRules {
   readonly #runner: StepRunner
   readonly #workflow: WorkflowSettings
   readonly #retries: number
+  readonly #steps: StoredStep[]
   /** By label. Only a wait can be followed by another. */
   readonly #calls = new Map<string, Call>()
   /** Set while a step's error is stored, which can have a restored one as its cause. */
@@ -41,6 +42,7 @@ export class StrictRules implements StepRules {
   constructor(runner: StepRunner, steps: StoredStep[]) {
     const { job } = runner.journal
     this.#runner = runner
+    this.#steps = steps
     this.#workflow = runner.settings.workflow as WorkflowSettings
     this.#retries = job.originalRetryLimit ?? job.retryLimit
     this.signals = new RefusedSignals(runner, steps, (problem) => this.#departure(problem))
@@ -62,8 +64,8 @@ export class StrictRules implements StepRules {
   }
 
   /** Throws if the job has the steps of a task, which the rules of a workflow would misread. */
-  checkJournal(steps: StoredStep[]): void {
-    const step = steps.find(({ kind }) => kind !== 'signal')
+  checkJournal(): void {
+    const step = this.#steps.find(({ kind }) => kind !== 'signal')
     if (!step || this.#runner.journal.job.workflow) return
     const remedy = 'declare the workflow under a new name, and keep the task until its jobs have finished'
     throw this.#departure(`a task has stored ${labelOf(step)}, and a workflow cannot continue its job`, remedy)
@@ -78,6 +80,17 @@ export class StrictRules implements StepRules {
       throw new Error(`the name is used twice; name each after its item or round, as in \`${call.name}-\${id}\``)
     if (!earlier.hasEnded && !earlier.hasLostRace)
       throw new Error('another wait for this signal is open; await that one first, or race it with job.race')
+  }
+
+  /** A compensation that ran for the retried failure would otherwise pass for that of a later one, and undo nothing. */
+  checkOptional({ kind, name, stored }: Call): void {
+    if (!stored || stored.superseded) return
+    const wasStoredEarlier = (failed: Call) =>
+      this.#steps.some((step) => labelOf(step) === failed.label && (step.optional || step.number < stored.number))
+    const later = this.#runner.failed.find((failed) => !wasStoredEarlier(failed))
+    if (!later) return
+    const problem = `it ran before a manual retry, and would not run again for the failure of ${later.label}`
+    throw refusal(name, `${problem}; give it another name after that failure, and retry the job`, kind)
   }
 
   /** A failure waits for the running steps, so one of those would wait for it for ever. */
