@@ -85,6 +85,9 @@ class WorkflowWorld(World):
             self.oracle.expect(settlement.verb == "fail", "an error outside steps has not used an attempt")
             self.settle(settlement)
             return False
+        if "ran before a manual retry" in str(self.execution.error):
+            self.oracle.expect(self.oracle.has_changed_path, "a step was refused without a retry that named one")
+            return True
         self.passed_on = set()
         self.oracle.expect("departed" not in settlement.fields, repr(self.execution.error))
         has_ended = super().ends_with(settlement)

@@ -10,8 +10,9 @@ from collections import Counter
 
 import pytest
 from generated_handlers import SIGNALS, Block, Calls, Reader, Scenario, Step, Wait
+from generated_runs import Declined, World
 from hypothesis import HealthCheck, given, seed, settings, strategies
-from test_generated_steps import HANDLERS, HANDLERS_PER_TEST, SEED, Declined, World
+from test_generated_steps import HANDLERS, HANDLERS_PER_TEST, SEED
 
 from millpond import JobSuspended, current_job
 from millpond._stores.memory_stream import MemoryStream

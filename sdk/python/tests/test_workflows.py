@@ -580,3 +580,32 @@ def test_an_inline_workflow_retries_its_steps_and_takes_manual_retries():
             handle.retry(steps=["refund"])
         assert handle.retry(steps=["ship"]) and handle.result(0) == ["ship", 3]
         assert [step.optional for step in handle.steps()] == [False, True]
+
+
+def test_a_compensation_from_before_a_named_retry_does_not_pass_for_that_of_a_later_failure():
+    outages = {"charge", "ship"}
+    effects = []
+
+    def call(name):
+        if name in outages:
+            outages.remove(name)
+            raise Declined()
+        effects.append(name)
+
+    with Millpond(inline=True) as app:
+
+        @app.workflow(retry_limit=0, log_failures=False)
+        def order():
+            job = current_workflow()
+            try:
+                job.step("charge", call, "charge")
+                job.step("ship", call, "ship")
+            except Declined:
+                job.step("refund", call, "refund")
+                raise
+
+        handle = order.enqueue()
+        assert handle.retry(steps=["charge"])
+        assert "would not run again for the failure of step 'ship'" in handle.get().output["message"]
+        assert handle.retry() and handle.result(0) is None
+        assert effects == ["refund", "charge", "ship"]

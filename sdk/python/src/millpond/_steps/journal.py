@@ -36,6 +36,8 @@ class Journal:
         self.was_suspended = any(not step.get("order") and step["state"] != "cancelled" for step in steps)
         """Whether an earlier run has come as far as a call whose outcome it did not receive."""
         self._entries = {key_of(step): step for step in steps}
+        has_optional = any(step.get("optional") for step in steps)
+        self._listed = [(key_of(step), step["number"], step.get("optional")) for step in steps if has_optional]
         self._orders = itertools.count(max((step.get("order", 0) for step in steps), default=0) + 1)
         self._last_unordered_start = max((step["start_time"] for step in steps if _is_unordered(step)), default="")
         ordered = [(step["order"], key_of(step)) for step in steps if step.get("order") and not step.get("superseded")]
@@ -125,6 +127,10 @@ class Journal:
     @property
     def has_unclaimed_entries(self) -> bool:
         return bool(self._entries)
+
+    def precedes_optional(self, key: StepKey, number: int) -> bool:
+        """Returns whether a call of this kind and name can have led to the optional entry with this number."""
+        return any(each[:2] == key[:2] and (is_optional or own < number) for each, own, is_optional in self._listed)
 
     def is_repeated(self, key: StepKey) -> bool:
         return key.occurrence > 1 or key._replace(occurrence=2) in self._entries

@@ -93,6 +93,9 @@ class StepRules(Protocol):
     def check_children(self, name: str, change: Change, problem: str) -> None:
         """Halts the run if a call may not get the results of its stored children."""
 
+    def check_optional(self, call: Call, raised: Raised) -> None:
+        """Halts the run if an outcome from before a manual retry no longer fits the task's path."""
+
     def screen_signals(self, wait: Call, load: Callable[[object], object]) -> Operation[None]:
         """Lets an unreceived wait exchange its signal, given the conversion that validates one."""
 

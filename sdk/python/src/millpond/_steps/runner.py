@@ -110,6 +110,7 @@ class Steps:
                     self.rules.note_start(lane, kind, names)
                     calls = [self.journal.open(kind, name, self.rules.cause_in(lane), task) for name in names]
                     if any(call.entry.get("optional") for call in calls):
+                        self._check_optional(calls)
                         self._compensated = self.writer.unsaved
                     return calls
                 self.suspension.note_late_branch()
@@ -118,6 +119,17 @@ class Steps:
             if self.gate.verdict and not self.gate.is_suspended:
                 yield from self._stop_endless_loop(lane)
             self.gate.check_open()
+
+    def _check_optional(self, calls: list[Call]) -> None:
+        try:
+            for call in calls:
+                if call.entry.get("optional"):
+                    self.rules.check_optional(call, self.failures.raised)
+        except BaseException:
+            # The end of the run waits for every open call.
+            for call in calls:
+                self.journal.close(call)
+            raise
 
     def close(self, lane: Lane, call: Call) -> None:
         with self.gate.lock:

@@ -98,6 +98,9 @@ class InferredRules:
     def screen_signals(self, wait: Call, load: Callable[[object], object]) -> Operation[None]:
         yield from ()
 
+    def check_optional(self, call: Call, raised: Raised) -> None:
+        """Only a workflow has optional steps."""
+
     def check_mismatch(self, problem: str) -> None:
         """The task can catch it, and wait for the next signal."""
 

@@ -90,6 +90,17 @@ class StrictRules:
             self._gate.fail(f"{problem}, before a manual retry; put what has changed into the call's name")
         depart(self._gate, f"{problem}; compute its inputs in a step, and guard a change of the code with job.version")
 
+    def check_optional(self, call: Call, raised: Raised) -> None:
+        """A compensation that ran for the retried failure would otherwise pass for that of a later one."""
+        if call.entry.get("superseded"):
+            return
+        for failed in raised.calls:
+            if not self._journal.precedes_optional(failed.key, call.entry["number"]):
+                self._gate.fail(
+                    f"{label(call.key)} ran before a manual retry, and would not run again for the failure of "
+                    f"{label(failed.key)}; give it another name after that failure, and retry the job"
+                )
+
     def screen_signals(self, wait: Call, load: Callable[[object], object]) -> Operation[None]:
         return self._signals.screen(wait, load)
 
