@@ -56,26 +56,33 @@ async fn a_backup_under_load_finishes_and_includes_all_earlier_acknowledged_send
         world.send("mail", &format!("{number} {filler}")).await;
     }
     let over = Arc::new(AtomicBool::new(false));
+    let (sent, acknowledged) = std::sync::mpsc::channel();
     let load = (0..8).map(|_| {
-        let (world, over) = (Arc::clone(&world), Arc::clone(&over));
+        let (world, over, sent) = (Arc::clone(&world), Arc::clone(&over), sent.clone());
         tokio::spawn(async move {
-            let mut sent = 0;
             while !over.load(Ordering::Acquire) {
                 world.send("mail", "meanwhile").await;
-                sent += 1;
+                sent.send(()).expect("the test listens");
             }
-            sent
         })
     });
     let load: Vec<_> = load.collect();
     let (to, mut told) = (directory.path().join("backup"), Vec::new());
-    let made = world.engine.back_up(&to, &[], &mut |progress| told.push(progress)).await.expect("it is made");
+    let acknowledged = std::sync::Mutex::new(acknowledged);
+    let mut on_progress = |progress| {
+        if told.is_empty() {
+            // A quick backup could otherwise end before the senders have started.
+            let acknowledged = acknowledged.lock().expect("it is not poisoned");
+            acknowledged.recv_timeout(std::time::Duration::from_secs(120)).expect("a send meanwhile");
+        }
+        told.push(progress);
+    };
+    let made = world.engine.back_up(&to, &[], &mut on_progress).await.expect("it is made");
     over.store(true, Ordering::Release);
-    let mut sent = 0;
     for task in load {
-        sent += task.await.expect("it ends");
+        task.await.expect("it ends");
     }
-    assert!(told.len() > 5 && sent > 0, "{} steps, {sent} sent meanwhile", told.len());
+    assert!(told.len() > 5, "{} steps", told.len());
     assert_eq!(told.last().map(|last| (last.done, last.total, last.copy.pages_left)), Some((0, 1, 0)));
     let texts = texts(&to);
     assert_eq!(made[0].counts.of(RowKind::Delivery), texts.len() as u64);
