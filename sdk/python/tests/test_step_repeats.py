@@ -168,9 +168,12 @@ def test_a_call_in_another_branch_gives_a_repeat_no_new_key(local, drain):
         pass
 
     async def charge(has_failed):
-        with suppress(ConnectionError):
-            return await current_job().astep("charge", provider.charge, "a")
-        has_failed.set()
+        # If the repeat precedes the call, the job is retried. This step then succeeds, and the other branch must go on.
+        try:
+            with suppress(ConnectionError):
+                return await current_job().astep("charge", provider.charge, "a")
+        finally:
+            has_failed.set()
         await asyncio.sleep(0.05)
         return await current_job().astep("charge", provider.charge, "a")
 
