@@ -236,3 +236,24 @@ test('the completion of a cancelled job is refused', async (t) => {
   })
   assert.deepEqual([job.state, refusal.code, events], ['cancelled', 'lease_lost', []])
 })
+
+for (const kind of ['task', 'workflow']) {
+  test(`a step of a ${kind} can complete its job, and returns its result`, async (t) => {
+    const app = await Millpond.connect({ url: server.url })
+    t.after(() => app.close())
+    const [errors, results] = [[], []]
+    const task = app[kind](`queue-${++queues}`, { retryDelayMs: 0, logFailures: false }, async (_, job) => {
+      const bill = async () => {
+        await completing(results.length > 0 ? 'commit' : 'rollback', job)
+        if (results.push('tried') === 1) throw thrown
+        return { total: 1 }
+      }
+      results.push(await job.step('bill', bill, { retries: 1 }))
+    })
+    const completed = new Promise((resolve) => app.on('completed', resolve))
+    await app.work({ onError: (error) => errors.push(error) })
+    assert.equal(await (await task.enqueue()).result(), 'sql')
+    await completed
+    assert.deepEqual({ results, errors }, { results: ['tried', 'tried', { total: 1 }], errors: [] })
+  })
+}

@@ -72,6 +72,11 @@ export class LeaseJournal implements Journal {
     return this.#lease.state.name === 'held' && !this.#lease.isSettledByHandler
   }
 
+  get completion(): object | undefined {
+    const { state } = this.#lease
+    return state.name === 'committing' ? state.completion : undefined
+  }
+
   throwIfEnded(): void {
     if (this.#lease.loss) throw this.#lease.loss
     this.#attempt.throwIfEnded()
@@ -103,6 +108,17 @@ export class LeaseJournal implements Journal {
         throw refusal(write.name, error)
       server.noteLacking('step_order')
       return this.store(write)
+    }
+  }
+
+  async storeUnlessCommitted(write: Write): Promise<StoredStep | undefined> {
+    try {
+      return await this.store(write)
+    } catch (error) {
+      if ((await this.#lease.requests.readTransaction()) !== 'committed') throw error
+      const { resultJson, ...fields } = write
+      const result: unknown = resultJson === undefined ? undefined : JSON.parse(resultJson)
+      return { ...fields, state: 'completed', result } as StoredStep
     }
   }
 

@@ -109,6 +109,7 @@ export class RunSteps {
     const { journal, rules, sequence } = this.#runner
     const after = call.after?.stored?.number
     const startedAt = now()
+    const { completion } = journal
     let result: unknown
     try {
       result = await this.#runner.invoke(call, () => this.#invoke(step))
@@ -119,7 +120,9 @@ export class RunSteps {
     const { json, replay: description } = rules.describeResult(call, result, options)
     const replay = after === undefined && !description ? undefined : { after, ...description }
     const order = await sequence.arrive(call)
-    const stored = (await journal.store(call.write({ durationMs, resultJson: json, order, replay }))) as StoredStep
+    const write = call.write({ durationMs, resultJson: json, order, replay })
+    const completing = journal.completion === completion ? undefined : journal.storeUnlessCommitted?.(write)
+    const stored = (await (completing ?? journal.store(write))) as StoredStep
     call.noteStored({ replay, ...stored })
     this.#deliver(step, rules.restore(call, call.stored as StoredStep, options))
     return 'ended'

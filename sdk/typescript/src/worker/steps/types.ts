@@ -132,6 +132,10 @@ export interface Journal {
   throwIfEnded(): void
   /** Returns the step as it is stored, or nothing if the server is too old for such a write. */
   store(write: Write): Promise<StoredStep | undefined>
+  /** Differs after each call of `job.complete`. */
+  readonly completion?: object | undefined
+  /** Stores the result of a step during which `job.complete` was called. After a commit, it only returns that step. */
+  storeUnlessCommitted?(write: Write): Promise<StoredStep | undefined>
   /** Returns when the job last failed without using an attempt, because a circuit breaker refunded it. */
   readRefundTime?(): Promise<number | undefined>
   /** Removes the chunks of a try from the job's stream. */
