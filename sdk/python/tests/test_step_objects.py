@@ -9,6 +9,7 @@ import threading
 from dataclasses import dataclass
 from datetime import date
 from http import HTTPStatus
+from typing import Any
 
 import pytest
 from pydantic import BaseModel, PostgresDsn
@@ -67,7 +68,7 @@ def around_a_sleep(result, read):
     return Simulation(task), seen
 
 
-@pytest.mark.parametrize("member", [Screening.BLOCK, Risk.STOLEN | Risk.ABROAD, HTTPStatus.GONE])
+@pytest.mark.parametrize("member", [Screening.BLOCK, Risk.STOLEN | Risk.ABROAD])
 def test_an_enum_is_restored_in_every_run(member):
     world, seen = around_a_sleep(member, lambda it: it is member)
     world.result()
@@ -94,18 +95,29 @@ def test_an_enum_whose_text_differs_from_its_value_still_arrives_as_json_with_a_
     assert seen == ["red", "red"] and "Colour arrives as its value" in caplog.text
 
 
-def test_an_enum_in_a_list_or_dict_of_json_arrives_as_its_value_with_a_warning(caplog):
+def test_an_enum_in_a_list_or_dict_of_json_arrives_as_its_value_with_a_warning(logged):
     world, seen = around_a_sleep({"codes": [200, HTTPStatus.GONE]}, repr)
     world.result()
-    assert seen == ["{'codes': [200, 410]}"] * 2 and "HTTPStatus arrives as its value" in caplog.text
+    assert seen == ["{'codes': [200, 410]}"] * 2 and "HTTPStatus arrives as its value" in logged()[0]
 
 
-def test_so_does_a_str_enum_whose_class_has_gone(monkeypatch, caplog):
-    world, seen = around_a_sleep(Size.LARGE, lambda it: it == "large")
-    assert world.run() == "suspend"
-    move(monkeypatch, Size)
-    world.result()
-    assert all(seen) and "Size arrives as its value" in caplog.text
+@pytest.mark.parametrize("member", [HTTPStatus.GONE, Size.LARGE])
+@pytest.mark.parametrize(
+    ("typed", "annotations"), [(False, {}), (True, {}), (True, {"return": Any}), (True, {"return": "Undefined"})]
+)
+def test_an_int_or_str_enum_without_a_usable_type_arrives_as_its_value_as_in_0_5_0(member, typed, annotations, logged):
+    seen = []
+
+    def screen():
+        return member
+
+    def task():
+        seen.append(repr(current_job().step("screen", screen)))
+        current_job().sleep_for("nap", 1)
+
+    screen.__annotations__ = annotations
+    Simulation(task, typed=typed).result()
+    assert seen == [repr(member.value)] * 2 and f"{type(member).__name__} arrives as its value" in logged()[0]
 
 
 DSN = f"postgres://app:{SECRET}@db/shop"

@@ -5,7 +5,7 @@ A task may ignore such a result, so one that cannot be restored becomes a placeh
 
 import sys
 from contextlib import suppress
-from enum import Enum, ReprEnum
+from enum import Enum
 from importlib.util import find_spec
 from itertools import accumulate
 from typing import Any, NoReturn
@@ -39,22 +39,19 @@ def dump_object(result: object) -> Wire:
     return fields
 
 
-def describe_json(result: object) -> Wire:
-    """Keeps the member of an enum that is also JSON, unless tasks that format its value would get other text."""
-    if isinstance(result, ReprEnum):
-        return dump_object(result)
+def warn_of_enum(result: object) -> None:
+    """Takes a result that JSON accepts."""
     if kind := _first_enum(result):
-        _warn_of_value(class_name(kind))
-    return {}
+        warn_once(
+            f"a step's {class_name(kind)} arrives as its value, so `is` and `isinstance` do not match it; compare it "
+            "with ==, or use job.using(result_type=…)"
+        )
 
 
 def load_object(gate: Gate, name: str, replay: Wire) -> Any:
     # There may be no snapshot, and its classes may have changed or not be loaded.
     with suppress(Exception):
         return restore(replay["snapshot"], _ResultCodec)
-    if "lost" not in replay:
-        _warn_of_value(replay["classes"][0])
-        raise Unsupported
     if replay.get("is_enum"):
         # No placeholder could notice a comparison with `is`.
         gate.fail(f"step {name!r} ran, but its member of the enum {replay['classes'][0]} cannot be restored; {_REMEDY}")
@@ -69,13 +66,6 @@ def _first_enum(value: object) -> type | None:
     if isinstance(value, dict | list | tuple):
         return next(filter(None, map(_first_enum, value.values() if isinstance(value, dict) else value)), None)
     return type(value) if isinstance(value, Enum) else None
-
-
-def _warn_of_value(name: str) -> None:
-    warn_once(
-        f"a step's {name} arrives as its value, so `is` and `isinstance` do not match it; compare it with ==, or use "
-        "job.using(result_type=…)"
-    )
 
 
 def _has_moved(name: str) -> bool:

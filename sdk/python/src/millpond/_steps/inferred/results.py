@@ -2,17 +2,15 @@
 
 import inspect
 import json
-from contextlib import suppress
 from typing import Any
 
 from ..._errors import MillpondError
 from ..._records import Wire, replay_of
 from ..._wire.json import encode
-from ..._wire.snapshot import Unsupported
 from ..._wire.typed import Types
 from ..gate import Gate
 from ..results import RESULT_BYTES_MAX, is_small_scalar, refuse_coroutine, with_handles, without_handles
-from .objects import describe_json, dump_object, load_object
+from .objects import dump_object, load_object, warn_of_enum
 
 
 class InferredResults:
@@ -35,9 +33,9 @@ class InferredResults:
             if self._types.has_result_type or is_unfinished or not isinstance(error, MillpondError):
                 self._gate.fail(reason)
         else:
-            fields = self._fields(value)
-            replay = None if self._types.has_result_type else describe_json(result)
-            return fields | {"replay": replay} if replay else fields, None
+            if not self._types.has_result_type:
+                warn_of_enum(result)
+            return self._fields(value), None
         handles: list[Wire] = []
         try:
             fields = self._fields(self._types.dump_result(without_handles(self._gate.attempt, result, [], handles)))
@@ -50,9 +48,8 @@ class InferredResults:
 
     def load(self, entry: Wire) -> Any:
         replay = replay_of(entry)
-        if "lost" in replay or ("snapshot" in replay and not self._types.has_result_type):
-            with suppress(Unsupported):
-                return load_object(self._gate, self._name, replay)
+        if "lost" in replay:
+            return load_object(self._gate, self._name, replay)
         if "handles" not in replay and not self._types.has_result_type:
             return entry.get("result")
         result = with_handles(self._gate.attempt, entry.get("result"), replay.get("handles", ()))
