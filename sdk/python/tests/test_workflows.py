@@ -292,22 +292,98 @@ def test_a_step_that_raises_stop_iteration_is_retried_and_does_not_run_after_its
     assert (simulate(workflow).result(), effects) == ("StopIteration", ["find", "find", "undo"])
 
 
-@pytest.mark.parametrize("is_call", [False, True])
-def test_a_replayed_compensation_saves_the_failure_before_it_at_once(is_call):
+@pytest.mark.parametrize(
+    "compensate",
+    [
+        lambda job: job.astep("refund", int),
+        lambda job: job.acall_all("refund", []),
+        lambda job: job.asleep_for("refund", 0),
+        lambda job: job.areceive_signal("refund"),
+    ],
+    ids=["step", "call", "sleep", "wait"],
+)
+def test_a_replayed_compensation_saves_the_failure_before_it_at_once(compensate):
     orders = []
 
     async def workflow(job):
         try:
             await job.using(retries=0).astep("ship", throw, Declined())
         except Declined:
-            await (job.acall_all("refund", []) if is_call else job.astep("refund", int))
+            await compensate(job)
             orders.append(world.journal.failures_named(["ship"])[0]["order"])
+            await job.astep("notify", int)
             raise
 
     world = simulate(workflow)
+    world.signal("refund")
     assert world.run() == "terminal"
     world.journal.reopen_named(["ship"])
     assert world.run() == "terminal" and orders[1] > orders[0]
+
+
+@pytest.mark.parametrize(
+    "compensate",
+    [
+        lambda job: job.using(retry_delay=86400).astep("refund", throw, Declined()),
+        lambda job: job.acall("refund", Millpond().job_queue("refunds").prepare({})),
+        lambda job: job.areceive_signal("refund"),
+    ],
+    ids=["step", "call", "wait"],
+)
+def test_a_compensation_that_is_still_pending_saves_the_failure_before_it_at_once(compensate):
+    orders = []
+
+    async def workflow(job):
+        with suppress(Declined):
+            await job.using(retries=0).astep("ship", throw, Declined())
+        branch = asyncio.create_task(compensate(job))
+        await asyncio.sleep(1)
+        orders.append(world.journal.failures_named(["ship"])[0]["order"])
+        await branch
+
+    world = simulate(workflow)
+    assert world.run() == "suspend"
+    world.journal.reopen_named(["ship"])
+    assert world.run() == "suspend" and orders[1] > orders[0]
+
+
+def test_notes_are_restored_before_that_with_the_traceback():
+    error = Declined()
+    error.__cause__ = KeyError()
+    error.__cause__.add_note("row 7")
+    for note in ("order 1", f"password={SECRET}", "x" * 600_000, "é" * 20_000):
+        error.add_note(note)
+    *notes, origin = catch(error, lambda caught: caught.__cause__.__notes__ + caught.__notes__)
+    assert notes == ["row 7", "order 1", "password=[redacted]", "<not stored: too large a note>", "é" * 20_000]
+    assert "Step 'call' raised this" in origin
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("is_suppressed", [False, True])
+def test_the_context_of_an_error_is_restored_also_inside_an_except_block(is_suppressed, is_async):
+    seen = []
+
+    def look_up():
+        try:
+            raise KeyError("sku")
+        except KeyError:
+            if is_suppressed:
+                raise Declined from None
+            raise Declined
+
+    async def workflow(job):
+        try:
+            raise ValueError
+        except ValueError:
+            once = job.using(retries=0)
+            try:
+                await once.astep("a", look_up) if is_async else once.step("a", look_up)
+            except Declined as error:
+                seen.append((repr(error.__context__), error.__cause__, error.__suppress_context__))
+        await job.asleep_for("nap", 1) if is_async else job.sleep_for("nap", 1)
+
+    simulate(workflow if is_async else lambda job: next(workflow(job).__await__(), None)).result()
+    assert seen == [("KeyError('sku')", None, is_suppressed)] * 2
 
 
 def test_groups_causes_and_validation_errors_are_restored():
@@ -473,6 +549,73 @@ def test_a_slow_branch_asks_for_its_wait_before_a_replay_reaches_the_end():
         return throw(errors.pop()) if errors else branch.done()
 
     assert simulate(workflow).result() is False
+
+
+@pytest.mark.parametrize("retry_delay", [0, 86400])
+@pytest.mark.parametrize("offset", [-0.04, -0.01, -0.002, 0, 0.0005, 0.001, 0.0015, 0.002, 0.01])
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_loser_can_start_a_step_at_any_time_near_the_end_of_its_race(fails, offset, retry_delay):
+    async def try_once():
+        if any(each["name"] == "slow" for each in world.journal.steps.values()):
+            await asyncio.sleep(5)
+        return throw(Declined()) if fails else None
+
+    async def slow(job):
+        await asyncio.sleep(1 + offset)
+        await job.using(retry_delay=retry_delay).astep("slow", try_once)
+
+    async def workflow(job):
+        await job.race([slow(job), job.astep("fast", asyncio.sleep, 1)])
+        await job.asleep_for("nap", 60)
+        return "done"
+
+    world = simulate(workflow)
+    assert world.result() == "done"
+
+
+@pytest.mark.parametrize("turns", range(6))
+def test_a_loser_starts_no_step_between_the_delivery_of_the_winner_and_its_cancellation(turns):
+    async def workflow(job):
+        has_won = asyncio.Event()
+
+        async def fast():
+            await job.astep("fast", int)
+            has_won.set()
+
+        async def slow():
+            await (asyncio.sleep(1) if world.journal.steps else has_won.wait())
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            await job.astep("slow", int)
+
+        await job.race([slow(), fast()])
+        await job.asleep_for("nap", 60)
+        return "done"
+
+    world = simulate(workflow)
+    assert world.result() == "done"
+
+
+@pytest.mark.parametrize(("seconds", "verb"), [(1.2, "complete"), (12, "depart")])
+def test_the_end_of_a_run_waits_for_a_loser_that_started_a_step_after_the_winner(seconds, verb):
+    errors = [Declined()]
+    tries = []
+
+    async def slow(job):
+        await asyncio.sleep(1.2 if errors else seconds)
+        await job.using(retry_delay=60).astep("slow", lambda: tries.append(None) or throw(Declined()))
+
+    async def workflow(job):
+        branches = [asyncio.create_task(each) for each in (slow(job), job.astep("fast", asyncio.sleep, 1))]
+        await asyncio.wait(branches, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.sleep(0.5)
+        if errors:
+            raise errors.pop()
+
+    world = simulate(workflow)
+    assert world.run() == "fail"
+    world.skip()
+    assert (world.run(), len(tries)) == (verb, 1)
 
 
 def test_a_departure_is_found_before_complete():

@@ -30,13 +30,13 @@ def run_call(steps: Steps, lane: Lane, request: CallRequest) -> Operation[Any]:
             call.remember("digests", replay_of(call.entry).get("digests", digests))
         if not request.detached:
             steps.failures.expect_receipt(call)
+        yield from steps.save_before_optional(lane, call)
         yield from _until_ended(steps, lane, call, request, fields)
         raises = call.state == "failed" and not request.return_exceptions
         is_held = raises and steps.rules.holds_failures and call.order is None
         if not is_held:
             # However long the outcomes take to read, later ones must not overtake them.
             lane.hold(call)
-        yield from steps.save_before_optional(lane, call)
         with lane.working(call):
             outcome = yield from read_outcomes(steps, call.entry, request)
         yield from steps.deliver_failure(lane, call) if is_held else lane.deliver(call)

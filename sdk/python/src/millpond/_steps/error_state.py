@@ -44,7 +44,8 @@ def state_of(error: Any) -> ErrorState:
 
 def note_origin(error: BaseException, entry: Wire, when: str) -> None:
     stored = entry["error"] if isinstance(entry.get("error"), dict) else {}
-    vars(error)["__notes__"] = [f"\nStep {entry['name']!r} raised this{when}:\n{stored.get('stack', '')}"]
+    origin = f"\nStep {entry['name']!r} raised this{when}:\n{stored.get('stack', '')}"
+    vars(error)["__notes__"] = [*vars(error).get("__notes__", ()), origin]
 
 
 def subclass(name: str, bases: list[Any], members: dict[str, Any]) -> Any:

@@ -1,20 +1,18 @@
 """The stored steps as one run sees them: which entry belongs to a call, and which outcome comes next."""
 
 import asyncio
-import bisect
 import itertools
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable
-from datetime import datetime, timedelta
 from typing import Any
 
 from .._options import parse_duration
 from .._records import Wire, replay_of
 from .call import Call, StepKey, key_of
 
-# A step's start is computed from its rounded duration.
-_TIME_ERROR = timedelta(milliseconds=50)
+ASKED_AFTER = "asked_after"
+"""In the entry of a workflow's awaited call, the greatest order that the run had received when it made that call."""
 
 
 class Journal:
@@ -44,6 +42,7 @@ class Journal:
         self._expected: list[tuple[float, StepKey]] = sorted(ordered, reverse=True)
         self._required: list[tuple[float, StepKey]] = []
         self._grace = 0.0
+        self._records_requests = False
         self._last_order: int = max(ordered)[0] if ordered else 0
         superseded = [step["order"] for step in steps if step.get("order") and step.get("superseded")]
         self._first_emitting_order: int = min([self._last_order, *superseded])
@@ -64,6 +63,8 @@ class Journal:
         entry = self._entries.pop(key, {})
         order = self._stored_order(entry)
         call = Call(key, self.position, entry, order, after, task, is_replayed=order is not None)
+        if task and self._records_requests:
+            call.remember(ASKED_AFTER, self.received_order)
         if (kind, name) in self._taken_over:
             call.remember("follows", self._taken_over[kind, name])
         if self._awaits_cause(key):
@@ -102,10 +103,10 @@ class Journal:
         entries = {key: step for key, step in self._entries.items() if is_required(step)}
         places = {key: step.get("order") or self._last_order + 0.5 for key, step in entries.items()}
         self._required = sorted(((place, key) for key, place in places.items()), reverse=True)
-        # An outcome can cancel a slow branch or end the run, so it waits for the entries that had started before it.
-        place_of_start = _start_places(list(self._entries.values()))
-        starts = [(start, key) for key, step in entries.items() if (start := place_of_start(step)) < places[key]]
-        self._expected = sorted(self._required + starts, reverse=True)
+        # An outcome can cancel a slow branch, so it waits for the entries that an earlier run had asked for before it.
+        requests = [(min(_asked_after(step) + 0.5, places[key]), key) for key, step in entries.items()]
+        self._expected = sorted(self._required + requests, reverse=True)
+        self._records_requests = True
         self._grace = grace
 
     def first_missing(self, below: float = math.inf) -> StepKey | None:
@@ -172,12 +173,9 @@ class Journal:
         return 0 if entry["kind"] == "run" or entry["end_time"] <= self._last_unordered_start else None
 
 
-def _start_places(steps: list[Wire]) -> Callable[[Wire], float]:
-    """Returns a function that places a step's start after each ordered outcome on which it can have depended."""
-    time = datetime.fromisoformat
-    ends = sorted((time(step["end_time"]), step["order"]) for step in steps if step.get("order") and "end_time" in step)
-    orders = [0, *itertools.accumulate((order for _, order in ends), max)]
-    return lambda step: float(orders[bisect.bisect(ends, (time(step["start_time"]) + _TIME_ERROR, math.inf))] + 0.5)
+def _asked_after(step: Wire) -> float:
+    holders = (replay_of(step), step.get("error"))
+    return next((each[ASKED_AFTER] for each in holders if isinstance(each, dict) and ASKED_AFTER in each), math.inf)
 
 
 def _is_unordered(step: Wire) -> bool:

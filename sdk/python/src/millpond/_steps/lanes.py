@@ -152,7 +152,10 @@ class LoopLane(Lane):
 
     def start(self, call: Call) -> Operation[None]:
         # Replay comes first, because it can cancel the call, as it did the loser of a race.
-        if (call.key.kind != "run" or not self._journal.is_empty or self._failed) and not self._is_alone(call):
+        # So can the reaction to a new outcome, and each later run of a workflow would then have to ask for the step.
+        is_reaction = self._gate.attempt.rules.is_workflow and self.cause
+        may_wait = call.key.kind != "run" or not self._journal.is_empty or self._failed or is_reaction
+        if may_wait and not self._is_alone(call):
             self._starting.append(call)
             yield from self._park(call)
         yield from super().start(call)

@@ -10,9 +10,10 @@ import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from contextvars import Context
-from typing import TypeAlias
+from typing import TypeAlias, cast
 
 from .._attempt.state import AttemptState
+from .._clock import call_later, now
 from .._errors import DepartureError, JobSuspended, MillpondError, TaskInterrupted, TerminalError, invalid_field, leaves
 from .._operation import Operation, Sleep
 from .._records import Wire
@@ -37,6 +38,7 @@ AnnounceRetry: TypeAlias = Callable[[AttemptState, str, Exception, float], Opera
 _NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+")
 _NAME_BYTES_MAX = 255
 _REFUSED_CALLS_MAX = 10
+_NAMED_STEPS_MAX = 5
 
 
 class Steps:
@@ -70,6 +72,8 @@ class Steps:
         self._lanes: dict[object, Lane] = {}
         self._compensated: list[Write] = []
         """The receipts that preceded an optional step. That starts nothing, but it has already reacted to them."""
+        self._request: asyncio.Event | None = None
+        """Set by the next call, for a workflow that waits at its end."""
         self._has_run_steps = False
         self._has_raised = False
         self._has_failed_by_replay = False
@@ -90,6 +94,18 @@ class Steps:
         has_workers = isinstance(self.store, ServerSteps) and not self.attempt.replays_every_step
         return has_workers and isinstance(self.gate.verdict, DepartureError)
 
+    def describe_held_failure(self) -> str | None:
+        """Names a failure that waits for running steps. One of those may await it, as through a lock or `shield`."""
+        calls = self.journal.calls.copy().values()
+        held = [call for call in calls if call.state == "failed" and call.order is None]
+        steps = [repr(call.key.name) for call in calls if call.key.kind == "run" and call.state == "absent"]
+        if not (self.rules.holds_failures and held and steps):
+            return None
+        return (
+            f"the failure of {held[0].key.name!r} was waiting for the step {' and '.join(steps[:_NAMED_STEPS_MAX])}; "
+            "if that awaits the failed branch or its lock, await it in the workflow, before the step"
+        )
+
     def may_release(self) -> bool:
         return self.rules.may_release(list(self._lanes.values()))
 
@@ -109,6 +125,8 @@ class Steps:
                     task = current_task() if isinstance(lane, LoopLane) else None
                     self.rules.note_start(lane, kind, names)
                     calls = [self.journal.open(kind, name, self.rules.cause_in(lane), task) for name in names]
+                    if self._request:
+                        self._request.set()
                     if any(call.entry.get("optional") for call in calls):
                         self._check_optional(calls)
                         self._compensated = self.writer.unsaved
@@ -147,7 +165,7 @@ class Steps:
             self.writer.defer(Write(each, {"number": each.entry["number"], "order": each.order}, has_replay=False), 0)
 
     def save_before_optional(self, lane: Lane, call: Call) -> Operation[None]:
-        """Stores the receipts that a replayed compensation follows, since the run may never reach its end."""
+        """Stores the receipts that a compensation from before a manual retry follows. The run may never reach its end."""
         if call.entry.get("optional"):
             if call.is_replayed:
                 lane.hold(call)
@@ -165,6 +183,20 @@ class Steps:
         """Precedes `complete()`, whose commit no verdict could undo."""
         self.rules.check_progress(None)
         self._replay_for_test()
+
+    async def await_slow_branches(self, error: BaseException | None) -> None:
+        """Lets the branches that outlive a workflow ask for their entries. The run ends before those calls go on."""
+        if not self.journal.first_missing() or not (error is None or isinstance(error, Exception)):
+            return
+        lane = cast(LoopLane, self.lane(is_async=True))
+        limit = lane.patience(Activity.BACKGROUND, now())
+        request = asyncio.Event()
+        self._request = request
+        while self.gate.is_open and self.journal.first_missing() and now() < limit and len(lane.branches.tasks()) > 1:
+            request.clear()
+            timer = call_later(lane.branches.loop, CHECK_INTERVAL, request.set)
+            await request.wait()
+            timer.cancel()
 
     def check_end(self, error: BaseException | None) -> None:
         """Leaves any verdict to `raise_verdict`."""

@@ -61,6 +61,7 @@ class _Step:
     def run(self) -> Operation[Any]:
         call = self._call
         try:
+            yield from self._steps.save_before_optional(self._lane, call)
             if self._was_interrupted:
                 yield from self._await_cancellation()
             while call.order is None and call.state != "failed":
@@ -69,7 +70,6 @@ class _Step:
                 if call.state == "pending":
                     yield from self._steps.suspension.until_one_ends(self._lane, [call])
                 yield from self._try()
-            yield from self._steps.save_before_optional(self._lane, call)
             if call.order is None:
                 self._steps.failures.note_retry(call)
                 yield from self._steps.deliver_failure(self._lane, call)
@@ -87,7 +87,13 @@ class _Step:
         if call.state == "absent":
             self._steps.defer(Write(call, self._failure(error) | {"order": call.order}))
         self._steps.failures.add(call, error)
-        raise error
+        context = error.__context__ if rules.holds_failures else None
+        try:
+            raise error
+        finally:
+            if context is not None:
+                # Inside an `except` block, `raise` has replaced the restored one.
+                BaseException.__setattr__(error, "__context__", context)
 
     @property
     def _was_interrupted(self) -> bool:
@@ -198,7 +204,10 @@ class _Step:
         elif self._is_last_try:
             fields = self._failure(error) | retry | {"final": True, "exhausted": True, "order": 0}
         else:
-            fields = self._shown(error) | retry | {"retry": True}
+            shown = self._shown(error)
+            # The error holds `asked_after`, because a circuit breaker ignores a try that has `replay` and no delay.
+            shown["error"] |= self._call.replay
+            fields = shown | retry | {"retry": True}
         yield Shielded(self._store(fields, None, has_replay="replay" in fields))
         if self._call.state != "failed":
             yield from self._steps.announce_retry(self._attempt, self._name, error, self._duration)

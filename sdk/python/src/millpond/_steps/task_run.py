@@ -183,7 +183,11 @@ class TaskRun:
         attempt = self.attempt
         attempt.set_coroutine(asyncio.current_task())
         try:
-            result = await awaitable
+            try:
+                result = await awaitable
+            finally:
+                if self.steps:
+                    await self.steps.await_slow_branches(sys.exception())
             if self._unstarted_calls:
                 # The task can have returned right after `create_task(job.acall(…))`.
                 await asyncio.sleep(0)

@@ -108,7 +108,10 @@ def _first_of(
     try:
         if replayed := [call for call in calls if call.is_replayed]:
             winner = min(replayed, key=lambda call: call.order or 0)
+            yield from steps.save_before_optional(lane, winner)
         else:
+            for call in calls:
+                yield from steps.save_before_optional(lane, call)
             if absent := [call for call in calls if call.state == "absent"]:
                 yield from _create(steps, lane, absent, fields, is_deprecated)
             task = None if is_deprecated else calls[0].task

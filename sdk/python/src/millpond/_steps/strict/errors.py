@@ -10,10 +10,10 @@ from pathlib import PurePath
 from typing import Any, NoReturn
 
 from ..._records import Wire, replay_of
-from ..._wire.json import copy_json, encode
+from ..._wire.json import copy_json, encode, valid_text
 from ..._wire.snapshot import class_at, class_name
 from ..._wire.stored_error import message_of
-from ..error_data import StoredHeaders, data_of, fields_of, has_credential, is_address, is_headers, is_secret
+from ..error_data import REDACTOR, StoredHeaders, data_of, fields_of, has_credential, is_address, is_headers, is_secret
 from ..error_state import STAND_IN, create_error, note_origin, state_of
 from ..gate import Gate
 from .departure import depart, depart_without_class
@@ -86,7 +86,6 @@ class _ErrorCodec(ValueCodec):
     def dump_error(self, error: Any, *, is_cause: bool = False) -> list[Any]:
         """A cause may arrive as any base class, because it often belongs to a library that only the step imports."""
         fields, args, members = state_of(error)
-        has_cause = error.__cause__ is not None and id(error.__cause__) not in (*self._path, id(error))
         self._path.append(id(error))
         try:
             state = [
@@ -94,7 +93,10 @@ class _ErrorCodec(ValueCodec):
                 [self._dump_part("an argument", each) for each in _without_secrets(args)],
                 {name: self._dump_part(name, _hidden(name, value)) for name, value in fields.items()},
                 [self.dump_error(member, is_cause=is_cause) for member in members],
-                self.dump_error(error.__cause__, is_cause=True) if has_cause and len(self._path) < _DEPTH_MAX else None,
+                self._dump_link(error.__cause__),
+                self._dump_notes(error),
+                self._dump_context(error),
+                error.__suppress_context__,
             ]
         finally:
             self._path.pop()
@@ -107,7 +109,7 @@ class _ErrorCodec(ValueCodec):
         raise Unstorable(shown_name(type(error)))
 
     def load_error(self, dumped: list[Any]) -> BaseException:
-        _, names, message, args, fields, members, cause = dumped
+        _, names, message, args, fields, members, cause, notes, context, suppresses_context = dumped
         if not (kind := next(filter(None, map(self._find, names)), None)):
             raise MissingClass(names[0])
         arguments = [self._load_part(each) for each in args]
@@ -121,6 +123,11 @@ class _ErrorCodec(ValueCodec):
             raise Unstorable(shown_name(kind)) from None
         if cause:
             BaseException.__setattr__(error, "__cause__", self.load_error(cause))
+        if context:
+            BaseException.__setattr__(error, "__context__", self.load_error(context))
+        BaseException.__setattr__(error, "__suppress_context__", suppresses_context)
+        if notes:
+            vars(error)["__notes__"] = list(notes)
         return error
 
     def dump(self, value: Any) -> object:
@@ -172,6 +179,34 @@ class _ErrorCodec(ValueCodec):
             case ["error", *_]:
                 return self.load_error(dumped)
         return super().load(dumped)
+
+    def _dump_link(self, error: BaseException | None) -> list[Any] | None:
+        if error is None or id(error) in self._path or len(self._path) >= _DEPTH_MAX:
+            return None
+        return self.dump_error(error, is_cause=True)
+
+    def _dump_context(self, error: BaseException) -> list[Any] | None:
+        """Leaves out one that is too large or unreadable. An error that was only being handled must not fail the job."""
+        budget = self._budget
+        if error.__cause__ is None and budget > 0:
+            with suppress(Exception):
+                dumped = self._dump_link(error.__context__)
+                if (size := len(encode(dumped))) <= budget:
+                    self._budget = budget - size
+                    return dumped
+        self._budget = budget
+        return None
+
+    def _dump_notes(self, error: BaseException) -> list[str]:
+        """Redacts them as it does a message. With a placeholder, logging the error would fail the job."""
+        notes = vars(error).get("__notes__")
+        dumped = []
+        for note in notes if isinstance(notes, list | tuple) else ():
+            if isinstance(note, str) and self._budget > 0:
+                fits = len(note) <= self._budget and len(encode(valid_text(note))) <= self._budget
+                dumped.append(REDACTOR.redact(note) if fits else "<not stored: too large a note>")
+                self._budget -= _VALUE_COST + len(encode(dumped[-1]))
+        return dumped
 
     def _dump_part(self, name: str, value: object) -> object:
         """Keeps an argument or attribute whole, or not at all."""
