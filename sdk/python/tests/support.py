@@ -158,9 +158,15 @@ class Server:
         self.command = [BINARY, "serve", "--listen", f"127.0.0.1:{self.port}", "--log", "off", *arguments]
         self.start()
 
-    def start(self):
-        self.process = subprocess.Popen(self.command, stdout=subprocess.DEVNULL)
+    def start(self, **variables):
+        self.process = subprocess.Popen(self.command, stdout=subprocess.DEVNULL, env=os.environ | variables)
         eventually(lambda: listens(self.port))
+
+    def restart(self, *, seconds_ahead):
+        """Sets the wall clock ahead with the library of `faketime`. The command would stay as the server's parent."""
+        library = subprocess.check_output(["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"], text=True)
+        self.kill()
+        self.start(LD_PRELOAD=library.strip(), FAKETIME=f"+{seconds_ahead}", FAKETIME_DONT_FAKE_MONOTONIC="1")
 
     def kill(self):
         self.process.kill()

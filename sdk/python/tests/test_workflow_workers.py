@@ -22,7 +22,9 @@ from support import (
 from millpond import JobWorkflow, MillpondError
 
 WORKFLOWS = """
+    import asyncio
     from millpond import current_workflow
+    from millpond._context import run_of
 
     RELEASE = os.environ.get("RELEASE", "old")
     declare = app.task if RELEASE == "task" else app.workflow
@@ -60,6 +62,24 @@ WORKFLOWS = """
         except Exception:
             record("caught")
             raise
+
+    @app.workflow(name="deadlock", retry_limit=0, expire_in=1)
+    async def deadlock(way):
+        job = current_workflow()
+        lock = asyncio.Lock()
+
+        async def charge():
+            async with lock:
+                await job.astep("charge", int, "declined")
+
+        async def ship():
+            while not run_of(job).steps.lane(is_async=True).held_failures:
+                await asyncio.sleep(0.01)
+            record(way)
+            await (lock.acquire() if way == "lock" else asyncio.shield(charging))
+
+        charging = asyncio.create_task(charge())
+        await asyncio.gather(charging, job.astep("ship", ship))
 
     for event in ("retried", "failed"):
         app.on(event, lambda _, event=event: record(event))
@@ -125,6 +145,39 @@ def test_a_rolling_deploy_repeats_nothing_and_keeps_each_job_on_its_version(depl
     millpond_server.run_deferred()
     assert drain() and [old.result(0), new.result(0)] == ["guarded"] * 2
     assert [len(runs(name)) for name in ("old-charge", "old-check", "new-charge", "new-check")] == [1, 0, 1, 1]
+
+
+def test_a_departure_fails_the_job_after_ten_minutes(server, load_tasks, worker):
+    queue = load_tasks(url=server.url).app.job_queue("default")
+    extend_tasks(WORKFLOWS)
+
+    def work(release):
+        assert worker("--drain", RELEASE=release).wait(WAIT) == 0
+        return handle.get()
+
+    handle = queue.send({"task": "order", "args": ["a"]})
+    work("old")
+    handle.send_signal("packed")
+    first = work("renamed")
+    server.restart(seconds_ahead=300)
+    second = work("renamed")
+    assert (second.state, second.retry_count, runs("failed")) == ("created", 0, [])
+    assert second.start_at > first.start_at and second.raw["departure_time"] == first.raw["departure_time"]
+    server.restart(seconds_ahead=1000)
+    job = work("renamed")
+    assert (job.state, job.output["name"], len(runs("failed"))) == ("failed", "millpond.DepartureError", 1)
+    assert "stored step 'charge', but this run reached step 'pay'" in job.output["message"]
+    assert handle.retry() and work("old").output == "old" and len(runs("a-charge")) == 1
+
+
+@pytest.mark.parametrize("way", ["shield", "lock"])
+def test_the_timeout_of_a_step_that_waits_for_a_held_failure_names_both_steps(deploy, worker, way):
+    patch_worker(timeouts_after(way))
+    handle = deploy("old").deadlock.enqueue(way)
+    worker()
+    error = failure(handle)
+    assert error["name"] == "TaskTimeout"
+    assert "the failure of 'charge' was waiting for the step 'ship'" in error["message"]
 
 
 def test_a_task_with_unfinished_steps_cannot_become_a_workflow(deploy, drain):

@@ -15,6 +15,7 @@ It exchanges JSON with each of its processes, which send lines and receive frame
 | process | `["announced", number]` | The listeners have returned, and the slot is free. |
 | supervisor | `["cancel", number, cause]` | The task should end. |
 | process | `["stack", number, text]` | Where a `def` was when it timed out. |
+| process | `["held", number, text]` | Which failure of a workflow was waiting for which steps when it timed out. |
 | supervisor | `["raise", number]` | Raise an exception in the task. A process with one slot gets a signal instead. |
 | process | `["contained", number, bool]` | Whether a task that got its exception can do no more work. |
 | process | `["retire"]` | It has exceeded its memory limit. |

@@ -185,7 +185,10 @@ class Child:
     def _cancel(self, causes: dict[int, str]) -> None:
         for attempt in dict.fromkeys(filter(None, map(self._running.get, causes))):
             frames = attempt.interruptible.stack()
+            held = attempt.task_run.steps and attempt.task_run.steps.describe_held_failure()
             timed_out = [member.number for member in attempt.cancel_jobs(causes) if member.state.has_timed_out]
+            if held and timed_out:
+                self._send("held", attempt.number, held)
             if frames and timed_out:
                 parts = ["Traceback (most recent call last):\n", *frames]
                 self._channel.send_all(

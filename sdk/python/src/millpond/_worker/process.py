@@ -308,6 +308,8 @@ class Process(asyncio.Protocol):
                     self.is_retired = True
                 case ["stack", number, stack] if number in self.slots:
                     self.slots[number].stack = stack
+                case ["held", number, text] if number in self.slots:
+                    self.slots[number].explain_timeout(text)
                 case [kind, number, value] if number in self.slots:
                     self._leases.report(self.slots[number].lease, kind, value)
         self._wake()

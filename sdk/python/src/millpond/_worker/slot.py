@@ -61,6 +61,11 @@ class Slot:
         failed = failure("TaskTimeout", message, terminal=not self.retries_timeout).with_outage(self.timeout_is_outage)
         return failed._replace(fields=failed.fields | {"timed_out": True})
 
+    def explain_timeout(self, detail: str) -> None:
+        if self.verdict and self.verdict.fields.get("timed_out"):
+            output = self.verdict.fields["output"]
+            output["message"] = f"{output['message']}: {detail}"
+
     def note_crash(self, message: str) -> None:
         self.verdict = failure("ProcessDied", message).with_outage(None if self.timeout_is_outage is None else False)
 
