@@ -87,6 +87,8 @@ class Oracle:
 class World(Simulation):
     """Interprets a scenario as a task, and disturbs its runs."""
 
+    child_queue = "children"
+
     def __init__(self, scenario, **options):
         super().__init__(self.async_task if scenario.is_async else self.sync_task, **options)
         self.scenario = scenario
@@ -311,7 +313,7 @@ class World(Simulation):
     async def calls(self, node, site):
         self.unrepeated = None
         payloads = [[site, at, state] for at, state in enumerate(node.endings)]
-        jobs = map(self.app.job_queue("children").prepare, payloads)
+        jobs = map(self.app.job_queue(self.child_queue).prepare, payloads)
         options = {"timeout": node.timeout, "return_exceptions": node.return_exceptions}
         is_shared = node.name is not None
         self.seen_counts[site] = len(self.oracle.seen)

@@ -18,8 +18,10 @@ MANUAL_RETRIES_MAX = 2
 
 
 class WorkflowWorld(World):
-    def __init__(self, scenario):
-        super().__init__(scenario, is_workflow=True)
+    snooze_seconds = 1
+
+    def __init__(self, scenario, **options):
+        super().__init__(scenario, is_workflow=True, **options)
         self.is_tested = self.random.random() < 0.15
         """Whether it runs as under the test helpers."""
         self.has_own_error = self.random.random() < 0.1
@@ -119,7 +121,7 @@ class WorkflowWorld(World):
             options["type"] = int
         elif name == self.changed and self.changes_child:
             payloads = [job.fields["data"] for job in args[0]]
-            args = [map(self.app.job_queue("children").prepare, [*payloads[:-1], "other"])]
+            args = [map(self.app.job_queue(self.child_queue).prepare, [*payloads[:-1], "other"])]
         elif name == self.changed:
             name = "renamed"
         return await super().call(target, method, name, *args, **options)
@@ -148,7 +150,7 @@ class WorkflowWorld(World):
 
         def begin():
             if self.random.random() < 0.02 and not self.changed:
-                raise SnoozeError(1)
+                raise SnoozeError(self.snooze_seconds)
             self.tried_in_run.add(site)
             allowed = tries_max * (1 + self.manual_retries) + self.excused[site]
             self.oracle.expect(self.has_crashed or self.tries[site] < allowed, f"too many tries: {site}")
@@ -188,11 +190,14 @@ class WorkflowWorld(World):
         try:
             await super().calls(node, site)
         except CallError:
-            [entry] = [each for each in self.journal.steps.values() if each["name"] == site]
-            is_alone = not self.running or entry.get("optional")
-            self.oracle.expect(is_alone, f"the failure of {site} has arrived beside {self.running}")
+            self.check_call_alone(site)
             self.failures.append(site)
             raise
+
+    def check_call_alone(self, site):
+        [entry] = [each for each in self.journal.steps.values() if each["name"] == site]
+        is_alone = not self.running or entry.get("optional")
+        self.oracle.expect(is_alone, f"the failure of {site} has arrived beside {self.running}")
 
     def check_alone(self, site):
         entries = {each["name"]: each for each in self.journal.steps.values()}

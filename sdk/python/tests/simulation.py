@@ -40,7 +40,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
 
 class Simulation:
-    def __init__(self, function, *args, is_workflow=False, **options):
+    def __init__(self, function, *args, is_workflow=False, url=None, **options):
         self.clock = SkippingSelector()
         self.journal = MemoryJournal(self.date)
         self.is_async = inspect.iscoroutinefunction(function)
@@ -49,7 +49,9 @@ class Simulation:
         self.requests = []
         self.execution = None
         self.signal_count = 0
-        self.app = Millpond(url="http://127.0.0.1:1", tracing=False)
+        self.app = Millpond(url=url or "http://127.0.0.1:1", tracing=False)
+        self.send = self.app._client.own.request
+        """Sends a request to the real server at `url`."""
         self.app._client.own.request = self.request
         (self.app.workflow if is_workflow else self.app.task)(name="task", **options)(function)
         self.job = {"id": "job", "queue": "default", "lease_generation": "1", "expire_in": "900s"}

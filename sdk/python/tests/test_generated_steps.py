@@ -14,15 +14,20 @@ A workflow also keeps these properties:
 5. Each value and error is restored exactly or refused.
 6. A plain manual retry never reopens a failure after which something started.
 
-MILLPOND_TEST_HANDLERS sets the number of handlers, and MILLPOND_TEST_SEED selects others.
+MILLPOND_TEST_HANDLERS sets the number of handlers, and MILLPOND_TEST_SEED selects others. For every 32, one
+workflow, up to 1,000, also runs against a real server, without changed code or named retries.
 """
 
+import gc
 import logging
 import os
+import random
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from generated_handlers import read_scenario, read_workflow
 from generated_runs import World
+from generated_server import ServerWorld
 from generated_values import REFUSED_VALUES, RESTORED_VALUES, Rejected
 from generated_workflows import WorkflowWorld
 from hypothesis import HealthCheck, given, seed, settings, strategies
@@ -34,17 +39,25 @@ HANDLERS = int(os.environ.get("MILLPOND_TEST_HANDLERS", "250"))
 SEED = int(os.environ.get("MILLPOND_TEST_SEED", "0"))
 # Hypothesis keeps every example of a test in memory.
 HANDLERS_PER_TEST = 2500
+HANDLERS_ON_SERVER = min(HANDLERS // 32 + 1, 1000)
 BYTES = strategies.binary(min_size=120, max_size=120)
+
+
+@pytest.fixture(autouse=True)
+def quiet(monkeypatch):
+    # Formatting the stacks of stored errors would take a third of the time.
+    monkeypatch.setattr("sys.tracebacklimit", 0, raising=False)
+    logging.disable()
+    yield
+    # asyncio logs the errors of abandoned branches when it frees them.
+    gc.collect()
+    logging.disable(logging.NOTSET)
 
 
 @pytest.fixture(params=range(0, HANDLERS, HANDLERS_PER_TEST))
 def for_all(request, monkeypatch):
     """Returns a decorator that runs a check with this test's share of the examples."""
-    # Formatting the stacks of stored errors would take a third of the time.
-    monkeypatch.setattr("sys.tracebacklimit", 0, raising=False)
     monkeypatch.setattr("millpond._calls.upload.JOBS_PER_REQUEST", 1)
-    logging.disable()
-    request.addfinalizer(lambda: logging.disable(logging.NOTSET))
     count = min(HANDLERS - request.param, HANDLERS_PER_TEST)
     configure = settings(max_examples=count, deadline=None, database=None, suppress_health_check=list(HealthCheck))
     return lambda examples: lambda check: seed(f"{SEED} {request.param}")(configure(given(examples)(check)))()
@@ -60,6 +73,15 @@ def test_a_workflow_keeps_its_properties(for_all):
     @for_all(BYTES.map(read_workflow))
     def check(scenario):
         assert WorkflowWorld(scenario).check() == [], scenario
+
+
+def test_a_workflow_keeps_its_properties_on_a_server(server):
+    def check(number):
+        scenario = read_workflow(random.Random(f"{SEED} {number}").randbytes(120))
+        assert ServerWorld(scenario, server.url, f"workflow-{number}").check() == [], (number, scenario)
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(check, range(HANDLERS_ON_SERVER)))
 
 
 def test_a_workflow_gets_each_value_and_error_exactly_or_is_refused(for_all):
