@@ -22,6 +22,7 @@ from millpond import (
     Millpond,
     MillpondError,
     RetryAfterError,
+    SignalTimeoutError,
     SnoozeError,
     TerminalError,
     current_job,
@@ -752,3 +753,31 @@ def test_a_compensation_from_before_a_named_retry_does_not_pass_for_that_of_a_la
         assert "would not run again for the failure of step 'ship'" in handle.get().output["message"]
         assert handle.retry() and handle.result(0) is None
         assert effects == ["refund", "charge", "ship"]
+
+
+@pytest.mark.parametrize(("signals", "message"), [(0, "did not arrive"), (1, "for the failure of wait 'ok'")])
+def test_nor_does_it_pass_for_the_timeout_of_a_later_wait_for_the_same_signal(
+    local, drain, millpond_server, signals, message
+):
+    @local.workflow(log_failures=False)
+    def order():
+        job = current_workflow()
+        try:
+            job.receive_signal("ok", timeout=3600)
+            job.receive_signal("ok", timeout=3600)
+        except SignalTimeoutError:
+            job.step("refund", int)
+            raise
+
+    def time_out():
+        drain()
+        millpond_server.time_out_wait(handle)
+        drain()
+
+    handle = order.enqueue()
+    time_out()
+    assert handle.retry(steps=["ok"])
+    for _ in range(signals):
+        handle.send_signal("ok")
+    time_out()
+    assert message in handle.get().output["message"]

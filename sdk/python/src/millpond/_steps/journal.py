@@ -130,8 +130,8 @@ class Journal:
         return bool(self._entries)
 
     def precedes_optional(self, key: StepKey, number: int) -> bool:
-        """Returns whether a call of this kind and name can have led to the optional entry with this number."""
-        return any(each[:2] == key[:2] and (is_optional or own < number) for each, own, is_optional in self._listed)
+        """Returns whether the call with this key can have led to the optional entry with this number."""
+        return any(each == key and (is_optional or own < number) for each, own, is_optional in self._listed)
 
     def is_repeated(self, key: StepKey) -> bool:
         return key.occurrence > 1 or key._replace(occurrence=2) in self._entries
