@@ -21,8 +21,8 @@ export class WorkflowJob {
   problems = []
   tries = new Map()
   signalled = new Set()
-  /** How many failures of steps and calls the handler had received at each step's first try. */
-  failuresAtStart = new Map()
+  /** The failures that the handler had received, and the job's crashes, at each step's first try. */
+  firstTries = new Map()
   crashes = 0
   manualRetries = 0
   runs = 0
@@ -143,7 +143,7 @@ export class WorkflowRun {
     return Promise.reject(error)
   }
 
-  #step({ takesMs, failures, retries }, site, name) {
+  #step({ takesMs, failures, retries, queryMs }, site, name) {
     const job = this.#job
     const run = async ({ idempotencyKey }) => {
       if (this.isOver) await never()
@@ -158,12 +158,12 @@ export class WorkflowRun {
           tries <= ((retries ?? RETRIES) + 1) * (job.manualRetries + 1) + job.crashes,
           `${site} has too many tries`
         )
-        if (tries === 1) job.failuresAtStart.set(site, this.#failuresSeen)
-        assert.equal(
-          this.#failuresSeen,
-          job.failuresAtStart.get(site),
-          `${site} was tried after another step's failure`
-        )
+        // A crash leaves no record of its try, so no failure can wait for a branch that is still in its query.
+        const mayBeUnknown = queryMs > 0 && job.crashes > job.firstTries.get(site)?.crashes
+        if (tries === 1 || mayBeUnknown)
+          job.firstTries.set(site, { failures: this.#failuresSeen, crashes: job.crashes })
+        const expected = job.firstTries.get(site).failures
+        assert.equal(this.#failuresSeen, expected, `${site} was tried after another step's failure`)
       })
       this.#running.add(site)
       await this.#fault()
