@@ -19,6 +19,7 @@ import { Queue } from './queues/queue.js'
 import type { AttemptEvents, Listener } from './send/events.js'
 import { MessageBatcher } from './send/message-batching.js'
 import type { Middleware } from './send/middleware.js'
+import { checkWaitingJobs, type CheckOptions, type CheckReport } from './tasks/check/report.js'
 import type { UncheckedInput } from './tasks/cost.js'
 import { JobHandle } from './tasks/handle.js'
 import type { Limit } from './tasks/limit.js'
@@ -180,6 +181,15 @@ export class Millpond {
   }
 
   /**
+   * Replays a sample of the waiting jobs of workflows with this process's code, and reports those that would depart, whose
+   * input is refused, or whose workflow is no longer declared. It runs no step and writes nothing through Millpond, but
+   * code outside steps and attempt middleware do run. It needs a running server, and a key that may read payloads.
+   */
+  checkWaitingJobs(options: CheckOptions = {}): Promise<CheckReport> {
+    return checkWaitingJobs(this.registry, options)
+  }
+
+  /**
    * Sends jobs from `task.prepare` in order, after checking every input. Consecutive jobs of one task share atomic
    * requests of up to 1,000 jobs. With `db`, all of them commit or roll back with that transaction.
    */
@@ -204,8 +214,8 @@ export class Millpond {
     }
     const [job] = jobs
     if (!job) return undefined
-    const signals = this.registry.tasks.get(job.queue)?.settings.signals
-    return new JobHandle(this.#connection, this.jobQueue<unknown, Result>(job.queue), { id: job.id }, signals)
+    const settings = this.registry.tasks.get(job.queue)?.settings
+    return new JobHandle(this.#connection, this.jobQueue<unknown, Result>(job.queue), { id: job.id }, settings)
   }
 
   /** Adds middleware around the sends and attempts of tasks and job queues. The first that is added is outermost. */

@@ -31,6 +31,7 @@ export {
 } from './queues/queue.js'
 export type { AttemptEvents, CompletedEvent, FailureEvent, Listener } from './send/events.js'
 export type { Middleware, OutgoingJob, RunningAttempt } from './send/middleware.js'
+export type { CheckOptions, CheckProblem, CheckReport } from './tasks/check/report.js'
 export type { JobHandle } from './tasks/handle.js'
 export type { TaskJob } from './tasks/job.js'
 export type { Limit } from './tasks/limit.js'

@@ -26,6 +26,10 @@ const SOURCE = `import { Millpond, type JobHandle } from 'millpond'
     is<Date>()((await job.waitForSignal('c', { schema, timeoutMs: 1 })).at)
     is<number>()(await job.waitForSignal<number>('d'))
   }).run(undefined, { signals: { d: 1 } })
+  const repaired: JobHandle<number> = count.job('id')
+  count.job('id').retry({ fromStep: 'a', input: { n: 1 }, discard: ['b'] })
+  // @ts-expect-error
+  count.job('id').retry({ input: { n: '1' } })
   const order = app.workflow('order', { schema, version: 2, errors: { Zod: z.ZodError } }, async ({ at }, job) => {
     const row = { at, id: 1n, tags: new Set([at]), url: new URL('a://b'), bytes: new Uint8Array(), save() {} }
     const restored = await job.step('a', async () => row, { retryDelayMs: 1 })

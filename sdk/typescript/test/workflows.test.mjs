@@ -199,6 +199,38 @@ describe('workflows', { concurrency: true }, () => {
     assert.deepEqual([(await ended(handle)).state, effects], ['completed', ['refund', 'charge', 'ship']])
   })
 
+  test('an old compensation does not pass for that of a later wait for the same signal', async (t) => {
+    let timeoutMs = 1
+    const handler = (job, act) =>
+      job
+        .receiveSignal('ok', { timeoutMs })
+        .then(() => job.receiveSignal('ok', { timeoutMs: 1 }))
+        .catch((error) => act('refund').then(() => Promise.reject(error)))
+    const { handle } = await run(t, handler, { retryLimit: 0 })
+    timeoutMs = HOUR
+    await handle.retry({ steps: ['ok'] })
+    await handle.sendSignal('ok')
+    assert.match((await ended(handle)).output.message, /^step "refund": it ran before a manual retry.* of wait "ok"/)
+  })
+
+  test('a call that has lost a race does not depart when it is awaited again', async (t) => {
+    let state = 'sent'
+    const others = (app) =>
+      app.task(`child${++names}`, () => {
+        if (state === 'sent') state = 'started'
+        return eventually('the race has ended', () => state === 'lost')
+      })
+    const handler = async (job, act, child) => {
+      const calling = job.call('slow', child.prepare())
+      await job.race([calling, act('fast', () => eventually('the child starts', () => state === 'started'))])
+      await act('next', () => (state = 'lost'))
+      return calling
+    }
+    const { output, warnings } = await run(t, handler, { others })
+    assert.equal(output, true)
+    assert.doesNotMatch(warnings.join(), /other children/)
+  })
+
   test('a call whose children a named retry has changed fails at once', async (t) => {
     const mail = failing(1)
     const handler = async (job, act, report) => {

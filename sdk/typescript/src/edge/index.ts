@@ -7,7 +7,14 @@ export type * from '../follow/types.js'
 export type { JobHandle } from '../tasks/handle.js'
 export type { Limit } from '../tasks/limit.js'
 export type { Json, StandardSchema } from '../wire/schema.js'
-export type { JobStep, RetryOptions, SentSignal, SignalOptions, SignalSchemas } from '../wire/step-types.js'
+export type {
+  JobStep,
+  RepairOptions,
+  RetryOptions,
+  SentSignal,
+  SignalOptions,
+  SignalSchemas
+} from '../wire/step-types.js'
 export type { Job, JobState, LimitInfo, LimitOptions, ResultOptions } from '../wire/types.js'
 export { Millpond, type ClientOptions } from './client.js'
 export type { EnqueueOptions, Task, TaskOptions } from './task.js'

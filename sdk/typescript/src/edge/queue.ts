@@ -11,9 +11,9 @@ import type { JobCalls } from '../tasks/handle.js'
 import { fromWire, rethrowWithClientField } from '../wire/convert.js'
 import type { SendOutcome } from '../wire/parts.js'
 import { jobQueuePath } from '../wire/paths.js'
-import type { JobStep, RetryOptions, SentSignal, SignalOptions } from '../wire/step-types.js'
+import type { JobStep, RepairOptions, RetryOptions, SentSignal, SignalOptions } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
-import { readJournal, sendSignal } from '../worker/steps/requests.js'
+import { readJournal, sendRepair, sendSignal } from '../worker/steps/requests.js'
 
 /** @internal */
 export class DirectQueue<Result> implements JobCalls<Result> {
@@ -46,6 +46,10 @@ export class DirectQueue<Result> implements JobCalls<Result> {
 
   async retryJobs(id: string, options: RetryOptions = {}): Promise<string[]> {
     return this.#change('retry', { id, ...requeueFields(options) })
+  }
+
+  repairJob(id: string, options: RepairOptions): Promise<void> {
+    return sendRepair(this.#connection, this.name, id, options)
   }
 
   sendSignal(id: string, name: string, data?: unknown, options: SignalOptions = {}): Promise<SentSignal> {

@@ -48,8 +48,8 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   }
 
   /** Stores a job and returns its handle. Concurrent calls are stored in any order. */
-  enqueue(...args: Arguments<Input, EnqueueOptions>): Promise<JobHandle<Json<Output>, Signals>>
-  async enqueue(input?: unknown, given?: EnqueueOptions): Promise<JobHandle<Json<Output>, Signals>> {
+  enqueue(...args: Arguments<Input, EnqueueOptions>): Promise<JobHandle<Json<Output>, Signals, Input>>
+  async enqueue(input?: unknown, given?: EnqueueOptions): Promise<JobHandle<Json<Output>, Signals, Input>> {
     const { schema, cost, job } = this.#settings
     const text = encode('input', input)
     const options = { ...withDeclared(job, given) }
@@ -68,12 +68,12 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   }
 
   /** Returns the handle of a job of this task, without a request. */
-  job(id: string): JobHandle<Json<Output>, Signals> {
+  job(id: string): JobHandle<Json<Output>, Signals, Input> {
     segment('id', id)
     return this.#handle({ id })
   }
 
-  #handle(sent: Sent): JobHandle<Json<Output>, Signals> {
-    return new JobHandle(this.#connection, this.#queue, sent, this.#settings.signals)
+  #handle(sent: Sent): JobHandle<Json<Output>, Signals, Input> {
+    return new JobHandle(this.#connection, this.#queue, sent, this.#settings)
   }
 }

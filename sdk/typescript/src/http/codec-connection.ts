@@ -69,8 +69,10 @@ class CodecConnection implements Connection {
       checkFilters(body)
       return json
     }
+    // A repair's `data` is a payload, whose task the server must be able to read.
+    const container = path.endsWith(':repair') ? 'job' : undefined
     // The output of a failure is its error, which the server and the dashboard read.
-    const slots = [...slotsOf(body)].filter(({ field }) => field !== 'output' || !path.endsWith(':fail'))
+    const slots = [...slotsOf(body, container)].filter(({ field }) => field !== 'output' || !path.endsWith(':fail'))
     const properties = FAILURES.test(path) ? [...errorSlotsOf(body, 'request')] : []
     if (slots.length + properties.length === 0) return json
     if (properties.length > 0) await this.#encodeProperties(properties, deadline)

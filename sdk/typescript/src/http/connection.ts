@@ -11,7 +11,7 @@ import type { Exchanger } from './exchange.js'
 import { FetchTransport } from './fetch-transport.js'
 import { HEADERS, HttpConnection, REQUEST_TIMEOUT_MS, type Connection, type RequestOptions } from './http-connection.js'
 import { checkApiKey, checkConnectOptions, checkFetchable, parseUrl, SOCKET_URL } from './options.js'
-import { isRecording, refuseWhileRecording } from './recording.js'
+import { intercept, isReadOnly } from './recording.js'
 import { isOutage, RETRY_MS, TRY_TIMEOUT_MS } from './retry.js'
 import { Transport, type Method, type Request } from './transport.js'
 
@@ -42,6 +42,11 @@ export async function connect(options: ConnectOptions = {}, ca?: string): Promis
   const settings = { environment, apiKey, requestTimeoutMs, databaseSchema: schema, onWarning, ignoresRounding }
   if (IS_WORKERD && (url ?? options.database ?? options.dataDir) !== undefined) checkFetchable(url)
   if (url === undefined && (options.database !== undefined || options.dataDir !== undefined)) {
+    // The server of a new release would migrate the store.
+    if (isReadOnly()) {
+      const remedy = 'pass the url of a running one, or set MILLPOND_URL'
+      throw new MillpondError('invalid_state', `checkWaitingJobs does not start or attach a server: ${remedy}`)
+    }
     // Imported here so that clients of a separate server do not load node-postgres.
     const attachment = await (await import('../attached/index.js')).attach(options)
     return new CombiningConnection(new Transport('http://localhost', attachment.server), '', settings, attachment)
@@ -130,7 +135,8 @@ class CombiningConnection extends HttpConnection {
   }
 
   override request<T>(method: Method, path: string, options: RequestOptions = {}): Promise<T> {
-    if (isRecording()) return refuseWhileRecording(method, path)
+    const intercepted = intercept<T>(method, path)
+    if (intercepted) return intercepted
     const { signal, query, idempotencyKey, raw, json, body } = options
     const isPlain = method === 'POST' && (json ?? body) && !signal && !query && !raw && idempotencyKey === undefined
     const target = isPlain ? combinableTarget(path) : undefined
@@ -139,6 +145,10 @@ class CombiningConnection extends HttpConnection {
     return this.call(method, this.prefix + path, options, (request, deadline) =>
       combiner.send(target, request, deadline, !options.untraced)
     )
+  }
+
+  override ensureEnvironment(): Promise<void> {
+    return isReadOnly() ? Promise.resolve() : super.ensureEnvironment()
   }
 
   override close(): Promise<void> {

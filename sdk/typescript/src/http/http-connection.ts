@@ -15,9 +15,9 @@ import { Server } from './server.js'
 
 /**
  * Firewalls commonly refuse a request that has no `User-Agent`. Without `millpond-steps`, a worker gets no job that
- * has a stored failure.
+ * has a stored failure or discarded steps.
  */
-export const HEADERS = { 'user-agent': `millpond-typescript/${VERSION}`, 'millpond-steps': '2' }
+export const HEADERS = { 'user-agent': `millpond-typescript/${VERSION}`, 'millpond-steps': '3' }
 /** The default time for a call, including its retries. */
 export const REQUEST_TIMEOUT_MS = 30_000
 /** The same for calls whose work grows with the size of a queue or a payload. */

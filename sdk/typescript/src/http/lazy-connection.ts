@@ -6,7 +6,7 @@ import { MillpondError } from '../base/errors.js'
 import { IS_WORKERD } from '../base/runtime.js'
 import type { Connection, RequestOptions, Route } from './connection.js'
 import { checkConnectOptions, connect, REQUEST_TIMEOUT_MS, warnIfOverridden } from './connection.js'
-import { isRecording, refuseWhileRecording } from './recording.js'
+import { intercept } from './recording.js'
 import { Server } from './server.js'
 import type { Method } from './transport.js'
 
@@ -67,7 +67,8 @@ export class LazyConnection implements Connection {
   }
 
   request<T>(method: Method, path: string, options?: RequestOptions): Promise<T> {
-    if (isRecording()) return refuseWhileRecording(method, path)
+    const intercepted = intercept<T>(method, path)
+    if (intercepted) return intercepted
     if (this.#open) return this.#open.request(method, path, options)
     return this.#connect().then((connection) => connection.request(method, path, options))
   }

@@ -1,4 +1,4 @@
-/** The sends of a handler in a unit test, which are recorded and reach no server. */
+/** Keeps a handler's writes from the server. A unit test records its sends, and a check of waiting jobs drops them. */
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 
@@ -18,14 +18,27 @@ export interface RecordedSend {
 
 const NOT_OPTIONS = ['data', 'queue', 'db', 'requestTimeoutMs']
 
-const recording = new AsyncLocalStorage<RecordedSend[]>()
+/** The POST routes that only read. */
+const READS = /:(find|follow|sampleWaiting)$/
+
+const recording = new AsyncLocalStorage<RecordedSend[] | 'read_only'>()
 
 /** @internal */
 export function recordSends<Result>(sent: RecordedSend[], run: () => Result): Result {
   return recording.run(sent, run)
 }
 
+/** @internal Lets only the reads of `run`, and of all that it starts, reach a server. */
+export function withoutWrites<Result>(run: () => Result): Result {
+  return recording.run('read_only', run)
+}
+
 /** @internal */
+export function isReadOnly(): boolean {
+  return recording.getStore() === 'read_only'
+}
+
+/** @internal Returns whether sends go to `record`. */
 export function isRecording(): boolean {
   return recording.getStore() !== undefined
 }
@@ -35,12 +48,18 @@ export function record(queue: string, job: { id?: string; data?: unknown }): { c
   const given = Object.entries(job).filter(([name, value]) => value !== undefined && !NOT_OPTIONS.includes(name))
   const options = Object.fromEntries(given)
   toWire(options)
-  recording.getStore()?.push({ queue, data: asSent(job.data), options })
+  const sent = recording.getStore()
+  if (Array.isArray(sent)) sent.push({ queue, data: asSent(job.data), options })
   return { created: true, id: job.id ? canonicalJobId(job.id) : newJobId() }
 }
 
-/** @internal Rejects a request that is not a send. */
-export function refuseWhileRecording(method: string, path: string): Promise<never> {
+/** @internal Returns the outcome of a request that is not a send, unless it may reach the server. */
+export function intercept<Response>(method: string, path: string): Promise<Response> | undefined {
+  if (!isRecording()) return undefined
+  if (isReadOnly()) {
+    // A write affects no job. Its error would take the handler off its usual path.
+    return method === 'GET' || READS.test(path) ? undefined : Promise.resolve({ ids: [], jobs: [] } as Response)
+  }
   const message = `task.run with sent reaches no server, but the handler needs ${method} ${path}`
   return Promise.reject(new MillpondError('invalid_state', `${message}: stub its step, or use a TestServer`))
 }

@@ -21,6 +21,7 @@ export type Feature =
   | 'report'
   | 'send_id'
   | 'sql_options'
+  | 'started_after'
   | 'step_order'
   | 'stopping'
   | 'timed_out'

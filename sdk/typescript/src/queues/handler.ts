@@ -149,7 +149,7 @@ export function jobKind<Data>(
     try {
       const undecoded = decodingErrorOf(job)
       if (undecoded) throw undecoded
-      const hasJournal = job.stepCount || job.hasInput || job.source?.hasInput
+      const hasJournal = job.stepCount || job.repaired || job.hasInput || job.source?.hasInput
       steps = new HandlerSteps(openJournal, hasJournal ? await openJournal().load() : undefined)
     } catch (error) {
       if (!(error instanceof CodecError)) throw error
@@ -229,7 +229,8 @@ function withStepFailure(rejected: Settlement, stepFailure: StepFailure | undefi
   return { ...settlement, verb: 'terminal', delayMs: undefined }
 }
 
-function decodingErrorOf({ data, source }: ActiveJob): CodecError | undefined {
+/** @internal */
+export function decodingErrorOf({ data, source }: ActiveJob): CodecError | undefined {
   return decodingError(data) ?? decodingError(source?.output)
 }
 

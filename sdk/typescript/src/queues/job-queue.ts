@@ -6,16 +6,25 @@ import { isError, storedError } from '../base/stored-error.js'
 import { call, list, pages, type CallOptions } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
 import { rethrowUnsupported } from '../http/server.js'
+import { throughMiddleware } from '../send/outgoing.js'
 import type { InTransaction } from '../transactions/index.js'
 import { fromWire, rethrowWithClientField, toWire, wireName } from '../wire/convert.js'
 import { checkFilters, purgeSkipped } from '../wire/filters.js'
 import type { JobFetchInput } from '../wire/generated.js'
 import { anyQueuePath, jobPath, jobQueuePath } from '../wire/paths.js'
-import type { JobStep, RetryOptions, SentSignal, SignalOptions, Steps, Waits } from '../wire/step-types.js'
+import type {
+  JobStep,
+  RepairOptions,
+  RetryOptions,
+  SentSignal,
+  SignalOptions,
+  Steps,
+  Waits
+} from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
 import type { Session } from '../worker/session.js'
 import { classesOf } from '../worker/steps/checks.js'
-import { sendSignal } from '../worker/steps/requests.js'
+import { sendRepair, sendSignal } from '../worker/steps/requests.js'
 import type { ErrorClass } from '../worker/steps/types.js'
 import { Worker, WORKER_OPTIONS, type BatchWorkerOptions, type WorkerOptions } from '../worker/worker.js'
 import type { Calls } from './calls/types.js'
@@ -242,6 +251,13 @@ export class JobQueue<Data = unknown, Output = unknown> {
   /** Queues failed jobs again. */
   retryJobs(jobs: Targets, options: RetryOptions = {}): Promise<string[]> {
     return this.#settler.requeue('retry', jobs, options)
+  }
+
+  /** @internal A new input passes the send middleware, which may give a payload the form that its handler expects. */
+  repairJob(id: string, options: RepairOptions): Promise<void> {
+    const send = (input: unknown) => sendRepair(this.#connection, this.name, id, { ...options, input })
+    if (options.input === undefined) return send(undefined)
+    return throughMiddleware(this.#session, this.name, [{ data: options.input }], ([job]) => send(job?.data ?? null))
   }
 
   deleteJobs(jobs: Targets, options: NoOptions = {}): Promise<string[]> {

@@ -1,6 +1,6 @@
 /** A reference to one job of a task. If another job has taken its place, every call acts on that one. */
 
-import { hasCode, unless } from '../base/errors.js'
+import { hasCode, invalidField, refuseUnknown, unless } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 import { now } from '../base/timers.js'
 import { followJob } from '../follow/events.js'
@@ -10,10 +10,20 @@ import type { Connection } from '../http/connection.js'
 import type { JobQueue } from '../queues/job-queue.js'
 import { readSurvivor } from '../queues/survivor.js'
 import { jobPath } from '../wire/paths.js'
-import { parse, type InputOf } from '../wire/schema.js'
+import { parse, type InputOf, type StandardSchema } from '../wire/schema.js'
 import { declaredSchema } from '../wire/signals.js'
-import type { JobStep, RetryOptions, SentSignal, SignalOptions, SignalSchemas } from '../wire/step-types.js'
+import type {
+  JobStep,
+  RepairOptions,
+  RetryOptions,
+  SentSignal,
+  SignalOptions,
+  SignalSchemas
+} from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
+
+const RETRY_OPTIONS = ['discardSteps', 'steps'] as const
+const REPAIR_OPTIONS = ['fromStep', 'input', 'discard'] as const
 
 /** @internal */
 export interface Sent {
@@ -28,9 +38,16 @@ export interface JobCalls<Result> extends Pick<JobQueue, 'name' | 'sendSignal' |
   result(id: string, options: T.ResultOptions, startedAt: number): Promise<Result>
   cancelJobs(id: string): Promise<string[]>
   retryJobs(id: string, options?: RetryOptions): Promise<string[]>
+  repairJob(id: string, options: RepairOptions): Promise<void>
 }
 
-export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalSchemas> {
+/** The validators of a job's task. */
+interface Schemas {
+  schema: StandardSchema | undefined
+  signals: SignalSchemas | undefined
+}
+
+export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalSchemas, Input = unknown> {
   /** If the send was debounced, or refused by a key or policy, this is the ID of the existing job. */
   readonly id: string
   readonly queue: string
@@ -40,17 +57,17 @@ export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalS
   readonly reason: T.RefusalReason | undefined
   readonly #connection: Connection
   readonly #queue: JobCalls<Result>
-  readonly #signals: SignalSchemas | undefined
+  readonly #schemas: Schemas | undefined
 
   /** @internal */
-  constructor(connection: Connection, queue: JobCalls<Result>, sent: Sent, signals: SignalSchemas | undefined) {
+  constructor(connection: Connection, queue: JobCalls<Result>, sent: Sent, schemas: Schemas | undefined) {
     this.id = sent.existingId ?? sent.id
     this.queue = queue.name
     this.created = sent.created
     this.reason = sent.reason
     this.#connection = connection
     this.#queue = queue
-    this.#signals = signals
+    this.#schemas = schemas
   }
 
   /** Waits for the job's result as {@link JobQueue.result} does. In a transaction, call it after the commit. */
@@ -94,9 +111,31 @@ export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalS
     return (await this.#follow((id) => this.#queue.cancelJobs(id), isEmpty)).length > 0
   }
 
-  /** Runs the job once more if it has failed for good, and returns whether it had. */
-  async retry(options?: RetryOptions): Promise<boolean> {
-    return (await this.#follow((id) => this.#queue.retryJobs(id, options), isEmpty)).length > 0
+  /**
+   * Runs the job once more if it has failed for good, and returns whether it had. With `fromStep` or `input`, it also
+   * resumes a cancelled job, and rejects instead of returning false.
+   */
+  async retry(options: RetryOptions & RepairOptions<Input> = {}): Promise<boolean> {
+    refuseUnknown(options, [...RETRY_OPTIONS, ...REPAIR_OPTIONS])
+    const { discardSteps, steps, ...repair } = options
+    if (REPAIR_OPTIONS.every((name) => repair[name] === undefined))
+      return (await this.#follow((id) => this.#queue.retryJobs(id, { discardSteps, steps }), isEmpty)).length > 0
+    checkRepair(options)
+    const input = repair.input === undefined ? undefined : await this.#checkInput(repair.input)
+    // The server would resume a job that was cancelled because another has taken its place.
+    const survivor = await this.#survivorOf(this.id)
+    await this.#queue.repairJob(survivor?.id ?? this.id, { ...repair, input })
+    return true
+  }
+
+  /** Returns the input's JSON. A validator may change its argument, so it gets its own copy. */
+  async #checkInput(input: unknown): Promise<unknown> {
+    const text = encode('input', input)
+    const schema = this.#schemas?.schema
+    const subject = `the input of task ${this.queue}`
+    const hidesValues = this.#connection.codec !== undefined
+    if (schema) await parse(schema, JSON.parse(text), { subject, field: 'input', hidesValues })
+    return JSON.parse(text)
   }
 
   /** Sends a signal, as {@link JobQueue.sendSignal} does, after checking it against the task's `signals`. */
@@ -105,7 +144,7 @@ export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalS
     data?: InputOf<Signals[Name]>,
     options?: SignalOptions
   ): Promise<SentSignal> {
-    const schema = declaredSchema(this.#signals, name)
+    const schema = declaredSchema(this.#schemas?.signals, name)
     if (schema)
       await parse(schema, data === undefined ? data : JSON.parse(encode('data', data)), {
         subject: `the data of signal ${JSON.stringify(name)}`,
@@ -130,15 +169,26 @@ export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalS
       tried.add(id)
       const outcome = act(id)
       if (!(await outcome.then((value) => mayBeCancelled?.(value), isOfFinishedJob))) return outcome
-      // A key that may cancel or signal a job need not be allowed to read it.
-      const survivor = await unless(
-        ['job_not_found', 'credential_scope'],
-        readSurvivor(this.#connection, this.queue, id)
-      )
+      const survivor = await this.#survivorOf(id)
       if (!survivor || tried.has(survivor.id)) return outcome
       id = survivor.id
     }
   }
+
+  /** A key that may change or signal a job need not be allowed to read it. */
+  #survivorOf(id: string): Promise<T.Job | undefined> {
+    return unless(['job_not_found', 'credential_scope'], readSurvivor(this.#connection, this.queue, id))
+  }
+}
+
+function checkRepair(options: RetryOptions & RepairOptions): void {
+  const { fromStep, input, discard } = options
+  if (fromStep === undefined && input === undefined) throw invalidField('discard', discard, 'it with fromStep or input')
+  const other = RETRY_OPTIONS.find((name) => options[name] !== undefined && options[name] !== false)
+  if (other) throw invalidField(other, options[other], 'none with fromStep or input')
+  const isNumber = Number.isInteger(fromStep) && Number(fromStep) >= 0
+  if (fromStep !== undefined && typeof fromStep !== 'string' && !isNumber)
+    throw invalidField('fromStep', fromStep, 'the name or number of a step')
 }
 
 function isEmpty(items: unknown[]): boolean {

@@ -126,8 +126,8 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   }
 
   /** Stores a job and returns its handle. With `db`, the job commits or rolls back with that transaction. */
-  enqueue(...args: Arguments<Input, EnqueueOptions>): Promise<JobHandle<Json<Output>, Signals>>
-  enqueue(input?: unknown, given?: EnqueueOptions): Promise<JobHandle<Json<Output>, Signals>> {
+  enqueue(...args: Arguments<Input, EnqueueOptions>): Promise<JobHandle<Json<Output>, Signals, Input>>
+  enqueue(input?: unknown, given?: EnqueueOptions): Promise<JobHandle<Json<Output>, Signals, Input>> {
     return this.registry.sending(async () => {
       const text = encode('input', input)
       const declared = withDeclared(this.settings.job, given)
@@ -154,7 +154,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   }
 
   /** Returns the handle of a job of this task, without a request. */
-  job(id: string): JobHandle<Json<Output>, Signals> {
+  job(id: string): JobHandle<Json<Output>, Signals, Input> {
     segment('id', id)
     return this.handle({ id })
   }
@@ -190,12 +190,17 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   }
 
   /** @internal */
-  handle(sent: Sent): JobHandle<Json<Output>, Signals> {
-    return new JobHandle(this.registry.session.connection, this.queue, sent, this.settings.signals)
+  handle(sent: Sent): JobHandle<Json<Output>, Signals, Input> {
+    return new JobHandle(this.registry.session.connection, this.queue, sent, this.settings)
   }
 
   /** @internal Runs one attempt. A test has no `refused`, so input that the schema refuses fails the job at once. */
-  attempt(refused: RefusedInputs | undefined, job: T.ActiveJob, context: WorkContext, steps: HandlerSteps): unknown {
+  attempt(
+    refused: Pick<RefusedInputs, 'postpone'> | undefined,
+    job: T.ActiveJob,
+    context: WorkContext,
+    steps: HandlerSteps
+  ): unknown {
     const { schema, version } = this.settings
     steps.configure(this.#stepSettings(refused === undefined))
     if (version !== undefined) Object.assign(context, { version: job.workflow?.version ?? version })

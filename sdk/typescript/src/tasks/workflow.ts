@@ -82,8 +82,8 @@ export function handlesOf({ session, tasks }: TaskSender): Handles {
     restore(json) {
       const stored = json as StoredHandle
       if (stored.queue === undefined) return new JobBatch(session, stored.id, { report: stored })
-      const { signals } = tasks.get(stored.queue)?.settings ?? {}
-      return new JobHandle(session.connection, new JobQueue(session, stored.queue), stored, signals)
+      const settings = tasks.get(stored.queue)?.settings
+      return new JobHandle(session.connection, new JobQueue(session, stored.queue), stored, settings)
     }
   }
 }

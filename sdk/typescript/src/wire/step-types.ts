@@ -132,9 +132,25 @@ export interface RetryOptions {
   steps?: readonly string[]
 }
 
+/** The options that repair a failed or cancelled job. They exclude those of {@link RetryOptions}. */
+export interface RepairOptions<Input = unknown> {
+  /**
+   * The name or `number` of a step, sleep, wait or call. It runs again, and so does whatever the handler called after it
+   * had received that outcome. A completed step gets a new idempotency key.
+   */
+  fromStep?: string | number
+  /** The corrected input. Completed steps stay, unless `fromStep` discards them. The key needs the right to send. */
+  input?: Input
+  /**
+   * The names of further completed steps and calls, and of waits that took a signal, that may be discarded. The retry is
+   * refused, with their names, if it would discard one that is not listed. Default: none.
+   */
+  discard?: readonly string[]
+}
+
 /** A stored step, sleep, wait or call of a job, or a signal that was sent to it. */
 export interface JobStep {
-  /** Its position in the job's list, from 0. */
+  /** Its position in the job's list, from 0. A discarded step leaves a gap until it runs again. */
   number: number
   kind: StepKind
   name: string

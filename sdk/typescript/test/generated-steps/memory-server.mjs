@@ -45,7 +45,7 @@ export class MemoryServer {
 
   respond(route, body) {
     if (route === 'call') return { outcome: 'found', step: this.#call(body) }
-    if (route === 'job') return { state: this.state, retry_count: this.retryCount }
+    if (route === 'job') return this.#read()
     if (route === 'children') return this.#outcomes(body)
     if (route === 'steps') return { steps: this.steps, linger: this.#linger }
     if (route === 'step')
@@ -57,6 +57,14 @@ export class MemoryServer {
       this.#settle(route, body.jobs[0], body.terminal)
     }
     return { ids: ['job'] }
+  }
+
+  /** Returns a copy that no timer changes. */
+  snapshot() {
+    const copy = Object.assign(new MemoryServer(this.#clock), structuredClone({ ...this, isSnapshot: true }))
+    copy.#children = structuredClone(this.#children)
+    copy.#linger = this.#linger
+    return copy
   }
 
   signal(name) {
@@ -78,6 +86,12 @@ export class MemoryServer {
     }
     this.retryCount = 0
     this.state = 'ready'
+  }
+
+  #read() {
+    const { retryCount: retry_count, workflow } = this
+    const state = this.state === 'ready' || this.state === 'suspended' ? 'created' : this.state
+    return { id: 'job', queue: 'q', state, retry_count, retry_limit: RETRY_LIMIT, expire_in: '900s', workflow }
   }
 
   #settle(verb, { wait_for, failed_steps = [], departed }, isTerminal) {

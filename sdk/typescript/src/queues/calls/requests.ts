@@ -3,8 +3,9 @@
 import { now } from '../../base/clock.js'
 import { MillpondError } from '../../base/errors.js'
 import { throwIfEncoded } from '../../codec/envelope.js'
-import { isTooLarge, isTransient } from '../../http/connection.js'
+import { isTooLarge, isTransient, type RequestOptions } from '../../http/connection.js'
 import { tryTimeoutMs } from '../../http/retry.js'
+import { isUnknownField } from '../../http/server.js'
 import { sendWithFallback } from '../../send/newer-fields.js'
 import { throughMiddleware } from '../../send/outgoing.js'
 import { withCarrier } from '../../tracing/carrier.js'
@@ -30,12 +31,33 @@ const CHILD_MS = 25
 interface Body {
   name: string
   offset: number
+  started_after: number | undefined
   jobs: JobInput[]
 }
 
 interface Outcomes {
   children: ChildOutcome[]
   next_page_token?: string
+}
+
+/** Yields the pages of a call's outcomes. `job` is the path of its job, and `get` requests one page. */
+export async function* readOutcomes(
+  job: string,
+  { number }: StoredStep,
+  state: 'unsuccessful' | undefined,
+  get: (path: string, query: RequestOptions['query']) => Promise<Outcomes>
+): AsyncGenerator<ChildOutcome[]> {
+  let pageToken: string | undefined
+  do {
+    const page = await get(`${job}/steps/${number}/children`, {
+      state,
+      page_size: JOBS_PER_REQUEST,
+      page_token: pageToken
+    })
+    for (const { output } of page.children) throwIfEncoded(output)
+    yield page.children
+    pageToken = page.next_page_token
+  } while (pageToken)
 }
 
 export class CallRequests implements ChildStore {
@@ -53,11 +75,14 @@ export class CallRequests implements ChildStore {
     return jobPath(this.#lease.queue, this.#lease.job.id)
   }
 
-  async send({ name, occurrence }: StepKey, { jobs, digests, timeoutMs, detached }: Children, offset: number) {
+  async send(call: StepKey & { startedAfter: number }, children: Children, offset: number): Promise<StoredStep> {
+    const { name, occurrence, startedAfter } = call
+    const { jobs, digests, timeoutMs, detached } = children
     const fields = {
       lease_generation: this.#lease.job.leaseGeneration,
       name,
       occurrence,
+      started_after: this.#session.connection.server.supports('started_after') ? startedAfter : undefined,
       total: jobs.length,
       offset,
       timeout: timeoutMs === undefined ? undefined : duration('timeoutMs', timeoutMs),
@@ -74,20 +99,11 @@ export class CallRequests implements ChildStore {
     }
   }
 
-  async *read({ number }: StoredStep, state?: 'unsuccessful'): AsyncGenerator<ChildOutcome[]> {
-    const path = `${this.#path}/steps/${number}/children`
-    let pageToken: string | undefined
-    do {
-      const options = {
-        query: { state, page_size: JOBS_PER_REQUEST, page_token: pageToken },
-        retry: false,
-        untraced: true
-      }
-      const page = await this.#journal.persist(() => this.#session.connection.request<Outcomes>('GET', path, options))
-      for (const { output } of page.children) throwIfEncoded(output)
-      yield page.children
-      pageToken = page.next_page_token
-    } while (pageToken)
+  read(step: StoredStep, state?: 'unsuccessful'): AsyncGenerator<ChildOutcome[]> {
+    return readOutcomes(this.#path, step, state, (path, query) => {
+      const options = { query, retry: false, untraced: true }
+      return this.#journal.persist(() => this.#session.connection.request('GET', path, options))
+    })
   }
 
   #sendPage(page: CheckedJob[], fields: Omit<Body, 'jobs'>): Promise<StoredStep> {
@@ -141,7 +157,9 @@ export class CallRequests implements ChildStore {
       return this.#journal.stepOf(await this.#lease.persist(() => withTaskQueues(page, request)))
     } catch (error) {
       if (canSplit && isTooLarge(error)) return undefined
-      throw error
+      if (body.started_after === undefined || !isUnknownField(error, 'startedAfter')) throw error
+      this.#session.connection.server.noteLacking('started_after')
+      return this.#postIfItFits(page, { ...body, started_after: undefined })
     }
   }
 

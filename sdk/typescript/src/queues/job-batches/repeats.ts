@@ -22,7 +22,8 @@ export class Repeats {
 
   /** A stored step does not run again, so each step has its own range of numbers. */
   constructor(step?: StepTry) {
-    this.#offset = step ? shorten(createHash('sha256').update(`${step.keyOccurrence}/${step.name}`).digest()) : 0
+    const key = step && `${step.keyOccurrence}${step.keyGeneration}/${step.name}`
+    this.#offset = key ? shorten(createHash('sha256').update(key).digest()) : 0
   }
 
   /** `sent` is the job after middleware, which can change it differently in each run. */

@@ -1,6 +1,7 @@
 /** The inputs and the status of a batch. */
 
 import type { InTransaction } from '../../transactions/index.js'
+import type { StandardSchema } from '../../wire/schema.js'
 import type { SignalSchemas } from '../../wire/step-types.js'
 import type {
   JobAddress,
@@ -21,7 +22,7 @@ export interface TaskSender {
     string,
     {
       hasHandler: boolean
-      settings: { schema: unknown; signals: SignalSchemas | undefined }
+      settings: { schema: StandardSchema | undefined; signals: SignalSchemas | undefined }
       run(input: never, job: object): Promise<unknown>
     }
   >

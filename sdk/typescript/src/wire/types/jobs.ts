@@ -86,6 +86,10 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   warnings?: string[]
   /** What the idempotency keys of its steps derive from, if that is not its ID. */
   stepScope?: string
+  /** Set once a retry with `fromStep` or `input` has discarded steps. */
+  repaired?: boolean
+  /** The last 10 retries with `fromStep` or `input`, oldest first. Only `getJob` returns them, and only if there are any. */
+  repairs?: JobRepair[]
   /** Set while a sleep, a wait for a signal or a call suspends the job. */
   waitingFor?: JobWait
   /** Set once the job has emitted chunks. */
@@ -101,6 +105,15 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
 export interface WorkflowVersion {
   name: string
   version: number
+}
+
+/** A retry from a step, or with a corrected input. */
+export interface JobRepair {
+  time: Date
+  fromStep?: string
+  /** The number of steps, sleeps, waits and calls that it discarded. */
+  discardedCount: number
+  inputChanged: boolean
 }
 
 export interface JobCaller extends JobAddress {

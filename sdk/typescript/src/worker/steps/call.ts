@@ -90,6 +90,8 @@ export class Call implements Source {
   hasReaction = false
   /** The number of outcomes that the handler had received when it made this call. */
   position = 0
+  /** The greatest order among them. A retry from one of those steps discards this call too. */
+  startedAfter = 0
   resolve!: (value: unknown) => void
   reject!: (reason: unknown) => void
   #consumers = 0
@@ -147,15 +149,19 @@ export class Call implements Source {
   }
 
   write(fields: Omit<Write, keyof StepKey>): Write {
-    return { kind: this.kind, name: this.name, occurrence: this.occurrence, ...fields }
+    const { kind, name, occurrence, startedAfter } = this
+    // The server assumes that a step with an order started after the one before.
+    const isKnown = fields.number !== undefined || fields.order === startedAfter + 1
+    return { kind, name, occurrence, started_after: isKnown ? undefined : startedAfter, ...fields }
   }
 
   /** Records where the handler made the call. `current` is the call whose outcome it was reacting to, if any. */
-  place(current: Call | undefined, previous: Call | undefined, position: number): void {
+  place(current: Call | undefined, previous: Call | undefined, position: number, order: number): void {
     this.after = current?.failure ? current : current?.after
     if (this.after) this.after.hasReaction = true
     this.previous = previous
     this.position = position
+    this.startedAfter = order
   }
 
   assignOccurrence(occurrence: number, stored: StoredStep | undefined): void {

@@ -20,6 +20,7 @@ import { checkSchema, NAME_BYTES_MAX } from '../../wire/signals.js'
 import type { CallOptions, StepOptions, WaitOptions } from '../../wire/step-types.js'
 import { checkDelay, DELAY_MAX_MS } from '../delays.js'
 import { digestsOf } from './digests.js'
+import { diagnosed } from './errors.js'
 import { snapshot } from './snapshot.js'
 import type { Children, ErrorClass, ErrorClasses } from './types.js'
 
@@ -37,7 +38,8 @@ export function refusal(name: unknown, cause: unknown, kind = 'run'): TerminalEr
   const noun = kind === 'call' ? kind : 'step'
   const step = typeof name === 'string' ? `${noun} ${JSON.stringify(name.slice(0, NAME_BYTES_MAX))}` : `a ${noun}`
   // The step's position in a shared request means nothing to a reader.
-  return new TerminalError(`${step}: ${messageOf(cause).replace(/^steps\[\d+\]\./, '')}`)
+  const error = new TerminalError(`${step}: ${messageOf(cause).replace(/^steps\[\d+\]\./, '')}`)
+  return diagnosed(error, { cause: 'refusal', step: typeof name === 'string' ? name : undefined })
 }
 
 export function needsNewerServer(name: string, feature: string): TerminalError {

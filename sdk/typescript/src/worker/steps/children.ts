@@ -43,7 +43,7 @@ export async function outcomeOfCall(store: ChildStore, step: StoredStep, childre
   }
 }
 
-async function readOutcome(store: ChildStore, step: StoredStep, { jobs, returns }: Children): Promise<Outcome> {
+async function readOutcome(store: ChildStore, step: StoredStep, { returns }: Children): Promise<Outcome> {
   const { name, state, call, result } = step
   if (state === 'timed_out') return { error: new CallTimeoutError(name) }
   if (call?.error) throw refusal(name, call.error, 'call')
@@ -64,6 +64,6 @@ async function readOutcome(store: ChildStore, step: StoredStep, { jobs, returns 
       }
     }
   }
-  if (results.length !== jobs.length) throw refusal(name, 'the outcomes of its children are no longer stored', 'call')
+  if (results.length !== call?.total) throw refusal(name, 'the outcomes of its children are no longer stored', 'call')
   return { value: returns === 'one' ? results[0] : results, errors }
 }

@@ -32,6 +32,28 @@ export class StepError extends Error {
 /** @internal A workflow has not repeated its stored steps. The server lets the job wait for another release. */
 export class Departure extends TerminalError {}
 
+/** @internal The facts behind a departure or refusal. */
+export interface Diagnosis {
+  cause: 'missing_step' | 'other_children' | 'refused_signal' | 'steps_of_task' | 'refusal'
+  step: string | undefined
+  /** The message of an error that the handler threw instead of asking for the step. */
+  thrown?: string | undefined
+}
+
+/** They are not fields of their errors, which would store them with the job. */
+const diagnoses = new WeakMap<object, Diagnosis>()
+
+/** @internal */
+export function diagnosed(error: TerminalError, diagnosis: Diagnosis): TerminalError {
+  diagnoses.set(error, diagnosis)
+  return error
+}
+
+/** @internal */
+export function diagnosisOf(error: unknown): Diagnosis | undefined {
+  return diagnoses.get(error as object)
+}
+
 /** A wait has timed out. Unless the handler catches it, the job fails for good. */
 export class SignalTimeoutError extends TerminalError {
   static {

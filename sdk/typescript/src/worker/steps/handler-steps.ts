@@ -180,6 +180,11 @@ export class HandlerSteps {
     return after < this.#firstEmittingOrder ? undefined : { after }
   }
 
+  /** Ends the run from outside. A workflow's promises stay pending. */
+  halt(reason: unknown): void {
+    this.#parts?.runner.halt(reason)
+  }
+
   /** Wakes the job if it is suspended, because the handler has gone on and reached `subject`. */
   noteActivity(subject: string): void {
     const state = this.#parts?.runner.state

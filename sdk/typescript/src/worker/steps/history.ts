@@ -1,7 +1,7 @@
 /** Matches the calls of a handler with the steps that its earlier runs have stored. */
 
 import type { Call } from './call.js'
-import type { StepKey, StoredStep } from './types.js'
+import type { KeyGeneration, StepKey, StoredJournal, StoredStep } from './types.js'
 
 /** Stands in for the order of outcomes from version 0.4, which stored none. They are replayed in call order. */
 const UNORDERED = 0
@@ -22,8 +22,10 @@ export class History {
   readonly #expected: StoredStep[]
   readonly #lastUnorderedStart: number
   readonly #callCount: number
+  readonly #keyGenerations: KeyGeneration[]
 
-  constructor(steps: StoredStep[], expectsEveryStep: boolean) {
+  constructor({ steps, keyGenerations = [] }: StoredJournal, expectsEveryStep: boolean) {
+    this.#keyGenerations = keyGenerations
     for (const step of steps) {
       this.#seriesOf(step).steps.set(step.occurrence, step)
       this.#byNumber.set(step.number, step)
@@ -63,6 +65,14 @@ export class History {
 
   find(key: StepKey): StoredStep | undefined {
     return this.#seriesOf(key).steps.get(key.occurrence)
+  }
+
+  /** Returns the generation of a step's key, which it shares with the occurrences since `first`. */
+  keyGenerationOf({ name, occurrence }: StepKey, first: number): number {
+    const shared = this.#keyGenerations.filter(
+      (each) => each.name === name && each.occurrence >= first && each.occurrence <= occurrence
+    )
+    return Math.max(0, ...shared.map(({ generation }) => generation))
   }
 
   /** Stops expecting outcomes, as after a deploy that has removed a step. */

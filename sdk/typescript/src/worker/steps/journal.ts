@@ -26,6 +26,11 @@ export const REFUSALS = [400, 404, 405, 413]
 /** How long `abortAtEnd` waits for middleware, which may be blocked on a resource that a race's loser holds. */
 const MIDDLEWARE_MS = 1000
 
+/** Throws if a stored value is still encoded. A signal that cannot be decoded fails the job only once a wait has taken it. */
+export function checkJournalDecoded({ input, sourceInput, steps }: StoredJournal): void {
+  checkDecoded([input, sourceInput, steps.filter(({ kind }) => kind !== 'signal')])
+}
+
 export class LeaseJournal implements Journal {
   readonly scope: string
   readonly job: ActiveJob
@@ -86,8 +91,7 @@ export class LeaseJournal implements Journal {
     const options = { retry: false, untraced: true }
     const stored = await this.persist(() => this.#session.steps.read(this.#lease.queue, this.job.id, options))
     this.throwIfEnded()
-    // A signal that cannot be decoded fails the job only once a wait has taken it.
-    checkDecoded([stored.input, stored.sourceInput, stored.steps.filter(({ kind }) => kind !== 'signal')])
+    checkJournalDecoded(stored)
     return stored
   }
 
@@ -99,9 +103,12 @@ export class LeaseJournal implements Journal {
     const isCurrent = server.supports('step_order')
     if (!isCurrent && (write.error || write.number !== undefined || write.kind === 'input')) return undefined
     const outage = server.supports('outage') ? write.outage : undefined
+    const started_after = server.supports('started_after') ? write.started_after : undefined
+    const fields = isCurrent ? { outage, started_after } : { order: undefined, replay: undefined, started_after }
     try {
-      return await this.#send(isCurrent ? { ...write, outage } : { ...write, order: undefined, replay: undefined })
+      return await this.#send({ ...write, ...fields })
     } catch (error) {
+      if (started_after !== undefined && server.noteRefusal('started_after', error)) return this.store(write)
       if (outage !== undefined && noteOutageRefusal(this.#attempt.owner, error)) return this.store(write)
       if (!(error instanceof MillpondError && REFUSALS.includes(error.status ?? 0))) throw error
       if (!isCurrent || (error.code !== 'unknown_field' && error.field?.endsWith('.kind') !== true))

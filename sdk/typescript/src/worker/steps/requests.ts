@@ -1,14 +1,20 @@
 /** The requests for a job's steps and signals that need no lease. */
 
-import { refuseUnknown } from '../../base/errors.js'
+import { MillpondError, refuseUnknown } from '../../base/errors.js'
 import { encode } from '../../base/exact-json.js'
 import { newJobId } from '../../base/ids.js'
 import { call, type CallOptions } from '../../http/api.js'
 import type { Connection } from '../../http/connection.js'
 import { rethrowUnsupported } from '../../http/server.js'
 import { jobPath } from '../../wire/paths.js'
-import type { SentSignal, SignalOptions } from '../../wire/step-types.js'
+import type { RepairOptions, SentSignal, SignalOptions } from '../../wire/step-types.js'
 import type { StoredJournal } from './types.js'
+
+/** The options of `handle.retry` whose fields in the request have other names. */
+const REPAIR_OPTIONS = new Map<unknown, string>([
+  ['data', 'input'],
+  ['fromStepNumber', 'fromStep']
+])
 
 type Page = StoredJournal & { nextPageToken?: string }
 
@@ -26,6 +32,7 @@ export async function readJournal(
   for (let page = first; page.nextPageToken;) {
     page = await readPage(page.nextPageToken)
     first.steps.push(...page.steps)
+    first.keyGenerations = [...(first.keyGenerations ?? []), ...(page.keyGenerations ?? [])]
   }
   return first
 }
@@ -47,6 +54,18 @@ export async function sendSignal(
   )
   // If the key was generated here, a duplicate can only be an earlier try of this very request.
   return idempotencyKey === options.idempotencyKey ? sent : { ...sent, created: true }
+}
+
+export async function sendRepair(connection: Connection, queue: string, id: string, options: RepairOptions) {
+  const { fromStep, input: data, discard } = options
+  const body = { [typeof fromStep === 'number' ? 'fromStepNumber' : 'fromStep']: fromStep, data, discard }
+  try {
+    await call(connection, 'POST', `${jobPath(queue, id)}:repair`, { body })
+  } catch (error) {
+    const field = error instanceof MillpondError && REPAIR_OPTIONS.get(error.field)
+    if (!field) rethrowUnsupported(error, 'a retry with fromStep or input, which needs 0.6.0 or later')
+    throw new MillpondError(error.code, error.message.replace(error.field as string, field), { ...error, field })
+  }
 }
 
 /** Rethrows an error, and says what a missing route means. */

@@ -18,6 +18,8 @@ export interface StepTry {
   readonly name: string
   readonly occurrence: number
   readonly keyOccurrence: number
+  /** `#N` if repairs have given the step N new keys, and else empty. */
+  readonly keyGeneration: string
   /** From 1. */
   readonly try: number
 }
@@ -130,12 +132,15 @@ export class RunSteps {
 
   async #invoke(step: Step): Promise<unknown> {
     const { call, run, key } = step
-    const { journal } = this.#runner
+    const { history, journal } = this.#runner
+    const generation = history.keyGenerationOf(call, key.occurrence)
+    const keyGeneration = generation > 0 ? `#${generation}` : ''
     const context = {
       get idempotencyKey() {
         step.hasReadKey = true
         key.noteRead?.()
-        return createHash('sha256').update(`${journal.scope}/${key.occurrence}/${call.name}`).digest('hex').slice(0, 32)
+        const source = `${journal.scope}${keyGeneration}/${key.occurrence}/${call.name}`
+        return createHash('sha256').update(source).digest('hex').slice(0, 32)
       }
     }
     const scope: Scope = {
@@ -144,6 +149,7 @@ export class RunSteps {
       name: call.name,
       occurrence: call.occurrence,
       keyOccurrence: key.occurrence,
+      keyGeneration,
       try: (call.stored?.tries ?? 0) + 1
     }
     try {

@@ -91,7 +91,7 @@ export class StepRunner {
     this.#leave = leave
     this.isReplaying = stored.steps.length > 0
     this.rules = new Rules(this, stored.steps)
-    this.history = new History(stored.steps, this.rules.expectsEveryStep)
+    this.history = new History(stored, this.rules.expectsEveryStep)
     this.sequence = new Sequence(this.history, {
       onTick: () => this.#onTick(),
       onEmpty: () => this.#onEmpty(),
@@ -148,11 +148,8 @@ export class StepRunner {
     const call = new Call(kind, name, unwinds, this.#onAwaited)
     if (!this.#acceptsCalls) return this.#refuse(call)
     // Where every failure is final, no retry undoes the steps that have reacted to one.
-    call.place(
-      this.rules.holdsFailures ? undefined : this.sequence.current,
-      this.#lastDelivered,
-      this.sequence.position
-    )
+    const { current, position, receivedOrder } = this.sequence
+    call.place(this.rules.holdsFailures ? undefined : current, this.#lastDelivered, position, receivedOrder)
     this.unsaved.noteDependent()
     if (kind !== 'run') this.rules.noteFeature?.(unwinds ? 'unwinding_wait' : 'wait')
     try {
@@ -180,6 +177,8 @@ export class StepRunner {
       this.#active.delete(call)
       this.deliveredPositions.add(call.position)
       if ('error' in outcome && outcome.halts) return this.#haltAt(call, outcome.error)
+      if (this.journal.replayEnd && this.sequence.receivedOrder > this.history.lastOrder)
+        this.halt(this.journal.replayEnd)
       if (this.#isAbandoned) return
       if (write) this.unsaved.add(call, write)
       if (call.isSleepOrWait) this.lastWaitPosition = Math.max(this.lastWaitPosition, call.position)
@@ -411,6 +410,7 @@ export class StepRunner {
   }
 
   #onEmpty(): void {
+    if (this.journal.replayEnd) this.halt(this.journal.replayEnd)
     if (this.isReplaying && this.#acceptsCalls && this.#release(this.#held.overdue)) return
     this.isReplaying = false
     if (this.rules.holdsFailures && this.#postponed.size > 0) this.unsaved.noteDependent()

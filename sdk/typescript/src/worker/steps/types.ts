@@ -55,6 +55,13 @@ export interface StoredStep extends JobStep {
   replay?: Replay
   signalTime?: Date
   signalNumber?: number
+  /** Set on a call that was kept when the job's input was corrected, so that its children are not compared. */
+  inputChanged?: boolean
+}
+
+/** The number of times that a repair has given a step a new idempotency key. */
+export interface KeyGeneration extends Pick<StepKey, 'name' | 'occurrence'> {
+  generation: number
 }
 
 export interface StoredJournal {
@@ -63,6 +70,7 @@ export interface StoredJournal {
   /** The `input` of the job for whose failure this one was sent. */
   sourceInput?: Replay
   lingerMs?: number
+  keyGenerations?: KeyGeneration[]
 }
 
 /** An item of the `:step` request. */
@@ -84,6 +92,8 @@ export interface Write extends Partial<
   /** The number of a signal that a wait gives back, or of a refused one that it takes. */
   refuse_signal?: number
   accept_signal?: number
+  /** The greatest order that the handler had received when it called the step. */
+  started_after?: number | undefined
 }
 
 /** The arguments of a `job.call` or `job.callAll`. Its jobs are checked only when they are sent. */
@@ -109,7 +119,7 @@ export interface ChildOutcome extends JobAddress {
 /** Where the children of a job's calls are sent. */
 export interface ChildStore {
   /** Sends the next page of children, and returns the call as it is stored. A `SnoozeError` asks for a later try. */
-  send(key: StepKey, children: Children, offset: number): Promise<StoredStep>
+  send(key: StepKey & { startedAfter: number }, children: Children, offset: number): Promise<StoredStep>
   /** Yields pages with the outcomes of an ended call, in order. */
   read(step: StoredStep, filter?: 'unsuccessful'): AsyncIterable<ChildOutcome[]> | Iterable<ChildOutcome[]>
 }
@@ -162,6 +172,8 @@ export interface Journal {
   flag(message: string): void
   /** Tells the worker's listeners that a step will be tried again. */
   announceRetry?(failed: FailedTry): void
+  /** Set if the run only replays. The runner halts with it once the handler has received every stored outcome. */
+  readonly replayEnd?: Error
   /** Set if the job is never suspended. Ends the first of these waits, or throws. */
   skipTime?(numbers: number[]): void
 }

@@ -28,13 +28,18 @@ export class WaitSteps {
   }
 
   async work(call: Call, wait: Wait): Promise<void> {
+    // Only a loaded step has the digests of its children, so a race's loser is not compared again when it is awaited.
+    if (wait.children && !call.stored?.inputChanged) this.#runner.rules.checkChildren(call, wait.children)
+    await this.#work(call, wait)
+  }
+
+  async #work(call: Call, wait: Wait): Promise<void> {
     const runner = this.#runner
     const { sequence } = runner
     this.#current.set(call, wait)
     call.whenLost(() => this.#cancel(call))
     const isCurrent = () => this.#current.get(call) === wait
     if (call.kind === 'wait') runner.rules.warnIfSuspect?.(call)
-    if (wait.children) runner.rules.checkChildren(call, wait.children)
     const received = runner.history.orderOf(call.stored)
     if (received !== undefined) {
       sequence.replay(call, received)
@@ -49,7 +54,7 @@ export class WaitSteps {
     if (!(await (wait.children ? creating : sequence.hold(creating)))) return
     const screened = await this.#untilEnded(call, wait, isCurrent)
     // A retried request to cancel it can reach the server after the wait was reopened.
-    if (isCurrent() && call.stored?.state === 'cancelled') return this.work(call, wait)
+    if (isCurrent() && call.stored?.state === 'cancelled') return this.#work(call, wait)
     // Until it is awaited, a race can still cancel it and leave its signal for the next wait.
     if (isCurrent()) await runner.untilAwaited(call)
     if (!isCurrent()) return
@@ -148,7 +153,7 @@ export class WaitSteps {
     })
     runner.work(call, async () => {
       await runner.untilAwaited(call)
-      return this.work(call, { ...wait })
+      return this.#work(call, { ...wait })
     })
   }
 

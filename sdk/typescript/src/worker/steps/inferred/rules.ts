@@ -158,6 +158,7 @@ async function limitSnoozes(runner: StepRunner, last: Call): Promise<void> {
   await storeIfPossible(runner, () =>
     journal.store({
       ...SNOOZE_COUNTER,
+      started_after: runner.sequence.receivedOrder,
       error: { message },
       tries: (counter?.tries ?? 0) + 1,
       // A manual retry starts from 0.

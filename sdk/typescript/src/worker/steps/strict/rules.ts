@@ -6,7 +6,7 @@ import type { WorkflowStepOptions } from '../../../wire/step-types.js'
 import { SnoozeError } from '../../delays.js'
 import { labelOf, type Call, type Outcome } from '../call.js'
 import { checkStepOptions, refusal, STEP_OPTIONS } from '../checks.js'
-import { Departure } from '../errors.js'
+import { Departure, diagnosed, type Diagnosis } from '../errors.js'
 import type { IdempotencyKey, StepRules, StoredResult } from '../rules.js'
 import { enclosingStep } from '../run-step.js'
 import type { StepRunner } from '../runner.js'
@@ -45,7 +45,9 @@ export class StrictRules implements StepRules {
     this.#steps = steps
     this.#workflow = runner.settings.workflow as WorkflowSettings
     this.#retries = job.originalRetryLimit ?? job.retryLimit
-    this.signals = new RefusedSignals(runner, steps, (problem) => this.#departure(problem))
+    this.signals = new RefusedSignals(runner, steps, (step, problem) =>
+      this.#departure({ cause: 'refused_signal', step }, problem)
+    )
   }
 
   get mustStop(): boolean {
@@ -68,7 +70,8 @@ export class StrictRules implements StepRules {
     const step = this.#steps.find(({ kind }) => kind !== 'signal')
     if (!step || this.#runner.journal.job.workflow) return
     const remedy = 'declare the workflow under a new name, and keep the task until its jobs have finished'
-    throw this.#departure(`a task has stored ${labelOf(step)}, and a workflow cannot continue its job`, remedy)
+    const problem = `a task has stored ${labelOf(step)}, and a workflow cannot continue its job`
+    throw this.#departure({ cause: 'steps_of_task', step: step.name }, problem, remedy)
   }
 
   checkCall(call: Call): void {
@@ -85,8 +88,11 @@ export class StrictRules implements StepRules {
   /** A compensation that ran for the retried failure would otherwise pass for that of a later one, and undo nothing. */
   checkOptional({ kind, name, stored }: Call): void {
     if (!stored || stored.superseded) return
-    const wasStoredEarlier = (failed: Call) =>
-      this.#steps.some((step) => labelOf(step) === failed.label && (step.optional || step.number < stored.number))
+    const wasStoredEarlier = ({ label, occurrence }: Call) =>
+      this.#steps.some(
+        (step) =>
+          labelOf(step) === label && step.occurrence === occurrence && (step.optional || step.number < stored.number)
+      )
     const later = this.#runner.failed.find((failed) => !wasStoredEarlier(failed))
     if (!later) return
     const problem = `it ran before a manual retry, and would not run again for the failure of ${later.label}`
@@ -119,16 +125,17 @@ export class StrictRules implements StepRules {
       const remedy = 'to send them as well, put what has changed into its name, and retry the job'
       throw refusal(name, `its children have changed since a retry ran an earlier step again; ${remedy}`, 'call')
     }
-    throw this.#departure(`${label} has other children than in an earlier run`)
+    throw this.#departure({ cause: 'other_children', step: name }, `${label} has other children than in an earlier run`)
   }
 
   onMissing(step: StoredStep): void {
     const { waitingCall, ending } = this.#runner
     let instead = 'has not asked for it'
     if (waitingCall) instead = `reached ${waitingCall.label} without it`
-    if (ending)
-      instead = ending.status === 'rejected' ? `threw (${messageOf(ending.reason)}) before it` : 'ended without it'
-    this.#runner.halt(this.#departure(`an earlier run stored ${labelOf(step)}, but this one ${instead}`))
+    const thrown = ending?.status === 'rejected' ? messageOf(ending.reason) : undefined
+    if (ending) instead = thrown === undefined ? 'ended without it' : `threw (${thrown}) before it`
+    const problem = `an earlier run stored ${labelOf(step)}, but this one ${instead}`
+    this.#runner.halt(this.#departure({ cause: 'missing_step', step: step.name, thrown }, problem))
   }
 
   passedOn(reason: unknown): Call[] {
@@ -182,8 +189,8 @@ export class StrictRules implements StepRules {
   }
 
   /** A test has no other release to wait for. */
-  #departure(problem: string, remedy = DEPARTURE_REMEDY): TerminalError {
+  #departure(diagnosis: Diagnosis, problem: string, remedy = DEPARTURE_REMEDY): TerminalError {
     const message = `${problem}; ${remedy}`
-    return this.#workflow.isUnderTest ? new TerminalError(message) : new Departure(message)
+    return diagnosed(this.#workflow.isUnderTest ? new TerminalError(message) : new Departure(message), diagnosis)
   }
 }

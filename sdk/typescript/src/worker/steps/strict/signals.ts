@@ -14,13 +14,13 @@ type Signal = Pick<StoredStep, 'number' | 'name' | 'result'>
 
 export class RefusedSignals implements SignalScreen {
   readonly #runner: StepRunner
-  readonly #depart: (problem: string) => unknown
+  readonly #depart: (name: string, problem: string) => unknown
   /** In the order in which they were sent. */
   #refused: Signal[]
   /** The waits that have been offered those. */
   readonly #offered = new Set<Call>()
 
-  constructor(runner: StepRunner, steps: StoredStep[], depart: (problem: string) => unknown) {
+  constructor(runner: StepRunner, steps: StoredStep[], depart: (name: string, problem: string) => unknown) {
     this.#runner = runner
     this.#depart = depart
     this.#refused = steps.filter(({ kind, state, refused }) => kind === 'signal' && state === 'pending' && refused)
@@ -47,7 +47,10 @@ export class RefusedSignals implements SignalScreen {
     if ('value' in outcome || call.isFailedWait) return outcome
     if (outcome.keepsSignal) throw outcome.error
     // The schema's output could not be stored, so it has run again.
-    throw this.#depart(`the schema refuses the signal ${JSON.stringify(call.name)} that an earlier run received`)
+    throw this.#depart(
+      call.name,
+      `the schema refuses the signal ${JSON.stringify(call.name)} that an earlier run received`
+    )
   }
 
   recheckMs(calls: Call[]): number | undefined {

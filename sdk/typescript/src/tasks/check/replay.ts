@@ -1,0 +1,108 @@
+/** Replays one waiting job as a worker would resume it, and returns what would stop it. */
+
+import { until } from '../../base/clock.js'
+import { isObject, messageOf } from '../../base/errors.js'
+import { readOutcomes } from '../../queues/calls/requests.js'
+import { decodingErrorOf, type WorkContext } from '../../queues/handler.js'
+import { JobBatch } from '../../queues/job-batches/handle.js'
+import { readParentOutputs } from '../../queues/relatives.js'
+import { failureOf } from '../../wire/failure.js'
+import { jobPath } from '../../wire/paths.js'
+import type { ActiveJob, Job } from '../../wire/types.js'
+import type { Session } from '../../worker/session.js'
+import { diagnosisOf, type Diagnosis } from '../../worker/steps/errors.js'
+import { HandlerSteps } from '../../worker/steps/handler-steps.js'
+import { checkJournalDecoded } from '../../worker/steps/journal.js'
+import { ReadOnlyJournal } from '../../worker/steps/read-only.js'
+import type { StoredJournal } from '../../worker/steps/types.js'
+import type { Task } from '../task.js'
+
+/** The time for a replay, beyond twice that for which the job is known to linger. It covers the grace of a departure. */
+const REPLAY_TIMEOUT_MS = 60_000
+
+export interface Finding {
+  cause: Diagnosis['cause'] | 'input' | 'undeclared' | 'lower_version' | 'task' | 'unreadable'
+  step?: string | undefined
+  /** The message of the error behind it. */
+  detail?: string | undefined
+}
+
+/** Rejects if the job cannot be read or decoded, its schema or middleware throws, or the replay times out. */
+export async function replay(session: Session, task: Task<never>, read: Job): Promise<Finding | undefined> {
+  const job: ActiveJob = { ...read, state: 'active', leaseGeneration: '0', resumed: true }
+  const stored = await load(session, job)
+  const journal = openJournal(session, task, job, stored)
+  const steps = new HandlerSteps(() => journal, stored)
+  const context = contextOf(session, journal, steps)
+  let refusal: Error | undefined
+  const postpone = (_job: ActiveJob, _context: object, cause: Error) => {
+    refusal = cause
+    return Promise.resolve(undefined)
+  }
+  // Middleware sees a suspension, whatever is found.
+  const handle = () =>
+    steps.run(() => task.attempt({ postpone }, job, context, steps)).catch((error: unknown) => journal.decide(error))
+  const running = session.middleware.attempt.run({ job, jobs: [job], signal: journal.signal }, handle)
+  try {
+    await until(journal.deadline, running)
+    if (refusal) return { cause: 'input', detail: refusal.message }
+    journal.throwIfEnded()
+    return undefined
+  } catch (error) {
+    return error === journal.replayEnd ? undefined : findingOf(error)
+  } finally {
+    journal.decide(journal.replayEnd)
+    steps.halt(journal.replayEnd)
+    journal.abort(journal.replayEnd)
+  }
+}
+
+async function load(session: Session, job: ActiveJob): Promise<StoredJournal> {
+  const undecoded = decodingErrorOf(job)
+  if (undecoded) throw undecoded
+  const stored = await session.steps.read(job.queue, job.id)
+  const values = [job.data, ...stored.steps.map(({ result }) => result)]
+  if (values.some((value) => isObject(value) && value.$hidden === true)) throw new Error('the key hides payloads')
+  checkJournalDecoded(stored)
+  return stored
+}
+
+function openJournal({ connection }: Session, task: Task<never>, job: ActiveJob, stored: StoredJournal) {
+  const ownTimeoutMs = Math.min(task.settings.worker.timeoutMs ?? Infinity, job.expireInMs)
+  return new ReadOnlyJournal({
+    job,
+    steps: stored.steps,
+    readOutcomes: (step, state) =>
+      readOutcomes(jobPath(job.queue, job.id), step, state, (path, query) =>
+        connection.request('GET', path, { query })
+      ),
+    hidesValues: connection.codec !== undefined,
+    timeoutMs: Math.min(ownTimeoutMs, REPLAY_TIMEOUT_MS + 2 * (stored.lingerMs ?? 0))
+  })
+}
+
+function contextOf(session: Session, journal: ReadOnlyJournal, steps: HandlerSteps): WorkContext {
+  const { job, signal, replayEnd } = journal
+  const { batchId, batchCounts: counts } = job
+  return {
+    ...{ ...steps.calls, progress() {}, log() {}, emit() {} },
+    signal,
+    parentOutputs: () => readParentOutputs(session.connection, job),
+    batch: batchId === undefined ? undefined : new JobBatch(session, batchId, { counts }),
+    failure: failureOf(job),
+    // It rejects, so that the application rolls its own writes back.
+    async complete() {
+      await steps.untilAllAsked()
+      throw replayEnd
+    }
+  }
+}
+
+/** Rethrows an error that is neither a departure nor a refusal. */
+function findingOf(error: unknown): Finding {
+  const diagnosis = diagnosisOf(error)
+  if (!diagnosis) throw error
+  const { cause, step, thrown } = diagnosis
+  if (cause === 'refusal') return { cause, step, detail: messageOf(error) }
+  return { cause, step, detail: thrown === undefined ? undefined : `the handler threw (${thrown})` }
+}

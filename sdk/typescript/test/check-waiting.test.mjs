@@ -1,0 +1,220 @@
+// `checkWaitingJobs` on a real server. check-timing.test.mjs has the departures that take a grace period.
+
+import assert from 'node:assert/strict'
+import { readdirSync } from 'node:fs'
+import { after, before, describe, test } from 'node:test'
+import { Millpond } from 'millpond'
+import { z } from 'zod'
+
+import { codecOf } from './codec/support.mjs'
+import { startSecuredServer } from './support/keys.mjs'
+import { problem, startMock } from './support/mock.mjs'
+import { startProxy } from './support/proxy.mjs'
+import { temporaryDirectory } from './support/server.mjs'
+import { eventually } from './support/wait.mjs'
+
+let server
+let viewerKey
+let shared
+let names = 0
+before(async () => {
+  server = await startSecuredServer()
+  viewerKey = await server.createKey({ role: 'viewer' })
+  shared = new Millpond({ url: server.url, apiKey: server.adminKey })
+})
+after(() => shared.close({ timeoutMs: 0 }).then(() => server.stop()))
+
+function client(t, options) {
+  const app = new Millpond({ url: server.url, apiKey: viewerKey, ...options })
+  t.after(() => app.close({ timeoutMs: 0 }))
+  return app
+}
+
+const payAndWait = async (_, job) => {
+  await job.step('take-payment', () => new Date(0))
+  await job.receiveSignal('shipped')
+}
+
+/** Runs jobs with these inputs until they wait. `check` then declares a new release with a viewer key, and checks it. */
+async function leaveWaiting(t, { handler = payAndWait, inputs = [{}], options = {}, codec } = {}) {
+  const name = `w${++names}`
+  const admin = codec ? client(t, { apiKey: server.adminKey, codec }) : shared
+  const task = admin.workflow(name, { logFailures: false, ...options }, handler)
+  const handles = await Promise.all(inputs.map((input) => task.enqueue(input)))
+  const workers = await admin.work({ tasks: [task], handleSignals: false })
+  for (const handle of handles)
+    await eventually('it waits', async () => (await handle.get()).waitingFor?.kind === 'wait')
+  await workers.stop()
+  function check(declare, { sample, ...clientOptions } = {}) {
+    const app = client(t, clientOptions)
+    declare(app)
+    return app.checkWaitingJobs({ queues: [name], sample })
+  }
+  return { name, admin, handles, check }
+}
+
+const messagesOf = ({ problems }) => problems.map(({ kind, message }) => `${kind} ${message}`)
+
+describe('checkWaitingJobs', { concurrency: true }, () => {
+  test('a viewer key checks a sample, and the report says how it was taken', async (t) => {
+    const { name, check } = await leaveWaiting(t, { inputs: [1, 2, 3] })
+    assert.deepEqual(await check((app) => app.workflow(name, { version: 2 }, payAndWait), { sample: 2 }), {
+      checked: 2,
+      waiting: 3,
+      problems: [],
+      sampling:
+        'Sampled 2 of 3 waiting jobs, in turns and oldest first, from 1 of 1 workflow, 1 of 1 version and ' +
+        '1 of 1 position (numbers of stored steps).'
+    })
+  })
+
+  test('it groups the jobs whose calls have other children, and reads the outcomes of the others', async (t) => {
+    const results = []
+    const calling = (sizeOf) => async (size, job) => {
+      const children = Array.from({ length: sizeOf(size) }, (_, data) => ({ queue: 'labels', data }))
+      results.push(await job.callAll('print', children))
+      await job.receiveSignal('shipped')
+    }
+    await shared.work({ tasks: [shared.task('labels', (number) => `label ${number}`)], handleSignals: false })
+    const { name, check, handles } = await leaveWaiting(t, { handler: calling((size) => size), inputs: [2, 3, 4] })
+    results.length = 0
+    const { problems } = await check((app) =>
+      app.workflow(
+        name,
+        calling(() => 2)
+      )
+    )
+    const message = `${name}: 2 jobs stored "print" with other children than this code passes`
+    const jobs = handles.slice(1).map(({ id }) => id)
+    assert.deepEqual(problems, [
+      { workflow: name, queue: name, kind: 'departure', step: 'print', count: 2, jobs, message }
+    ])
+    assert.deepEqual(results, [['label 0', 'label 1']])
+  })
+
+  test('it reports a refused input, an undeclared workflow and a broken rule', async (t) => {
+    const { name, check } = await leaveWaiting(t, { options: { version: 2 } })
+    const schema = z.object({ address: z.string() })
+    const twice = (_, job) => job.step('take-payment', () => {}).then(() => payAndWait(_, job))
+    for (const [declare, expected] of [
+      [
+        (app) => app.workflow(name, { version: 2, schema }, payAndWait),
+        /^input w\d+: 1 job would be refused .*address/
+      ],
+      [() => {}, /^undeclared .*if another service has it, pass queues$/],
+      [(app) => app.workflow(name, { version: 2 }), /^undeclared .*no handler/],
+      [(app) => app.workflow(name, payAndWait), /^undeclared .*higher version/],
+      [(app) => app.task(name, payAndWait), /^undeclared .*as a task$/],
+      [(app) => app.workflow(name, { version: 2 }, twice), /^refused .*step "take-payment": the name is used twice/]
+    ]) {
+      assert.match(messagesOf(await check(declare)).join('\n'), expected)
+    }
+  })
+
+  test('it reports a test against an error class that has no key', async (t) => {
+    class Declined extends Error {}
+    const catching = (isExpected) => async (_, job) => {
+      await job.step('charge', () => Promise.reject(new Declined()), { retries: 0 }).catch(isExpected)
+      await job.receiveSignal('shipped')
+    }
+    const { name, check } = await leaveWaiting(t, { handler: catching(() => true) })
+    const { problems } = await check((app) =>
+      app.workflow(
+        name,
+        catching((error) => error instanceof Declined)
+      )
+    )
+    assert.deepEqual(
+      problems.map(({ kind, step }) => [kind, step]),
+      [['refused', 'charge']]
+    )
+  })
+
+  test('it decodes with the codec, and reports a job that it cannot read', async (t) => {
+    const codec = codecOf('current')
+    const { name, check } = await leaveWaiting(t, { codec, inputs: ['secret'] })
+    const inputs = []
+    const declare = (app) => app.workflow(name, (input, job) => inputs.push(input) && payAndWait(input, job))
+    assert.deepEqual(messagesOf(await check(declare, { codec })), [])
+    const apiKey = await server.createKey({ role: 'viewer', no_payloads: true })
+    for (const [options, expected] of [
+      [{ codec: codecOf('other') }, /^unreadable .*data cannot be decoded: no key current$/],
+      [{}, /^unreadable .*this client has no codec$/],
+      [{ codec, apiKey }, /^unreadable .*the key hides payloads$/]
+    ]) {
+      assert.match(messagesOf(await check(declare, options)).join('\n'), expected)
+    }
+    assert.deepEqual(inputs, ['secret'])
+  })
+
+  test('code outside steps and middleware run and can read, but no write reaches the server', async (t) => {
+    const { name, check, handles } = await leaveWaiting(t)
+    const [handle] = handles
+    await handle.sendSignal('shipped')
+    const stored = () => Promise.all([handle.get(), handle.steps()])
+    const before = await stored()
+    const proxy = await startProxy(t, server.url)
+    const seen = []
+    const declare = (app) => {
+      app.use({ attempt: (_, next) => next().then(() => void seen.push('middleware')) })
+      const other = app.task('never-created', () => {})
+      const task = app.workflow(name, async (_, job) => {
+        job.signal.addEventListener('abort', () => seen.push(job.signal.reason.name))
+        const own = task.job(job.id)
+        for (const report of [job.log, job.progress, job.emit]) report('again')
+        await other.enqueue()
+        await app.publish('event')
+        await (await app.createBatch({ final: other.prepare() })).add([other.prepare()])
+        await own.sendSignal('shipped')
+        await own.cancel()
+        await task.queue.pause()
+        seen.push((await own.get()).id)
+        await job.step('take-payment', () => seen.push('step'))
+        await job.receiveSignal('shipped')
+        seen.push('a signal that no worker has delivered')
+      })
+    }
+    assert.deepEqual(messagesOf(await check(declare, { url: proxy.url, apiKey: server.adminKey })), [])
+    assert.deepEqual(seen, [handle.id, 'middleware', 'SuspendedError'])
+    assert.deepEqual([...new Set(proxy.requests.flatMap(({ verbs }) => verbs))], ['sampleWaiting'])
+    assert.deepEqual(await stored(), before)
+  })
+
+  test("job.complete rejects, so that the application's transaction rolls back", async (t) => {
+    const { name, check } = await leaveWaiting(t)
+    const errors = []
+    const db = { query: () => assert.fail('it has reached the database') }
+    const handler = async (_, job) => {
+      void payAndWait(_, job)
+      await job.complete({ db }).catch(({ name }) => errors.push(name))
+    }
+    assert.deepEqual(messagesOf(await check((app) => app.workflow(name, handler))), [])
+    assert.deepEqual(errors, ['SuspendedError'])
+  })
+
+  test('a job that has ended since it was sampled is not counted', async (t) => {
+    const { name, check, handles, admin } = await leaveWaiting(t, { inputs: [1, 2, 3] })
+    const proxy = await startProxy(t, server.url)
+    proxy.delay = ({ verbs }) =>
+      verbs.includes('sampleWaiting') &&
+      Promise.all([handles[0].cancel(), admin.jobQueue(name).deleteJobs(handles[1].id)])
+    const { checked, problems } = await check(() => {}, { url: proxy.url })
+    assert.deepEqual([checked, problems[0].jobs], [1, [handles[2].id]])
+  })
+
+  test('it starts no server, and refuses bad options and an older server', async (t) => {
+    const dataDir = temporaryDirectory()
+    await assert.rejects(
+      new Millpond({ dataDir }).checkWaitingJobs(),
+      /does not start or attach a server: pass the url/
+    )
+    assert.deepEqual(readdirSync(dataDir), [])
+    const app = client(t)
+    await assert.rejects(app.checkWaitingJobs({ sample: 1001 }), { field: 'sample', value: '1001', limit: '1000' })
+    await assert.rejects(app.checkWaitingJobs({ queues: [] }), { field: 'queues' })
+    await assert.rejects(app.checkWaitingJobs({ queues: ['missing'] }), { code: 'queue_not_found' })
+    await assert.rejects(app.checkWaitingJobs({ size: 1 }), { code: 'unknown_field' })
+    const { url } = await startMock(t, (_, response) => problem(response, 404, 'not_found'))
+    await assert.rejects(client(t, { url }).checkWaitingJobs(), /needs 0\.6\.0 or later/)
+  })
+})
