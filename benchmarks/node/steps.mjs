@@ -8,6 +8,9 @@
 // With ONLY=workflows, compares a workflow with a task that has the same steps, on SQLite.
 //
 // With ONLY=memory, prints the server's peak memory on SQLite while MESSAGES jobs go to sleep.
+//
+// With ONLY=check, prints the time that `checkWaitingJobs` takes for 200 of MESSAGES waiting jobs on SQLite: with the
+// same code, and with a renamed step, which adds the 10 s grace of a departure.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -26,6 +29,7 @@ const SECONDS_EACH = Number(process.env.SECONDS_EACH ?? 3)
 const MESSAGES = Number(process.env.MESSAGES ?? 1_000_000)
 /** The wait is the last of the 1,000 steps that a job can have. */
 const RESUMED_STEPS = [0, 250, 500, 999]
+const CHECKED_JOBS = 200
 const JOBS_PER_REQUEST = 1000
 const STEPS_PER_REQUEST = 100
 const text = 'x'.repeat(256 - '{"text":""}'.length)
@@ -148,16 +152,27 @@ async function resume() {
   }
 }
 
-/** Sends `count` jobs, and suspends as many for a day with the requests of a worker. */
-async function putToSleep(call, count) {
+/** Returns a function that requests a path below the job queues. */
+function callerOf(server) {
+  return async (path, body) => {
+    const request = body && { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) }
+    const response = await fetch(`${server.url}/v1/jobQueues${path}`, request)
+    if (!response.ok) throw new Error(`${path}: ${await response.text()}`)
+    return response.json()
+  }
+}
+
+/** Sends `count` jobs, and suspends as many for a day with the requests of a worker. `earlier` steps precede the sleep. */
+async function putToSleep(call, count, { workflow, earlier = [] } = {}) {
   await call('/sleepers:send', { jobs: Array(count).fill({ data: { text } }) })
   for (let left = count; left > 0; ) {
     const { jobs } = await call('/sleepers:fetch', { max_jobs: left, wait: '20s' })
     left -= jobs.length
     await inParallel(Math.ceil(jobs.length / STEPS_PER_REQUEST), async () => {
       const leases = jobs.splice(0, STEPS_PER_REQUEST).map(({ id, lease_generation }) => ({ id, lease_generation }))
-      const steps = leases.map((lease) => ({ ...lease, kind: 'sleep', name: 'pause', duration: '86400s', order: 0 }))
-      const { results } = await call('/sleepers:step', { steps })
+      const store = (step) => call('/sleepers:step', { steps: leases.map((lease) => ({ ...lease, workflow, ...step })) })
+      for (const [index, name] of earlier.entries()) await store({ kind: 'run', name, order: index + 1 })
+      const { results } = await store({ kind: 'sleep', name: 'pause', duration: '86400s', order: 0 })
       await call('/sleepers:release', { jobs: leases.map((lease, at) => ({ ...lease, wait_for: [results[at].step.number] })) })
     })
   }
@@ -165,12 +180,7 @@ async function putToSleep(call, count) {
 
 async function memory() {
   const server = await startServer()
-  async function call(path, body) {
-    const request = body && { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) }
-    const response = await fetch(`${server.url}/v1/jobQueues${path}`, request)
-    if (!response.ok) throw new Error(`${path}: ${await response.text()}`)
-    return response.json()
-  }
+  const call = callerOf(server)
   try {
     await call('?queue_id=sleepers', {})
     console.log('| Sleeping jobs | Peak memory, MB | Seconds |\n| ---: | ---: | ---: |')
@@ -192,10 +202,52 @@ async function memory() {
   }
 }
 
+/** Returns the seconds that a check takes with a release whose first step has this name, and its report. */
+async function checkRelease(server, firstStep) {
+  const app = new Millpond({ url: server.url })
+  app.workflow('sleepers', async (_, job) => {
+    await job.step(firstStep, () => {})
+    await job.sleepFor('pause', 86_400_000)
+  })
+  const start = performance.now()
+  const report = await app.checkWaitingJobs({ sample: CHECKED_JOBS }).finally(() => app.close())
+  return { seconds: (performance.now() - start) / 1000, ...report }
+}
+
+async function check() {
+  const server = await startServer()
+  const call = callerOf(server)
+  try {
+    await call('?queue_id=sleepers', {})
+    let sent = 0
+    await inParallel(4, async () => {
+      while (sent < MESSAGES) {
+        const count = Math.min(JOBS_PER_REQUEST, MESSAGES - sent)
+        sent += count
+        await putToSleep(call, count, { workflow: { name: 'sleepers', version: 1 }, earlier: ['charge'] })
+      }
+    })
+    let sampling
+    const measure = (firstStep) => async () => {
+      const report = await checkRelease(server, firstStep)
+      const sampled = Math.min(CHECKED_JOBS, MESSAGES)
+      assert.deepEqual([report.checked, report.waiting], [sampled, MESSAGES])
+      assert.deepEqual(report.problems.map(({ kind, count }) => [kind, count]), firstStep === 'charge' ? [] : [['departure', sampled]])
+      sampling = report.sampling
+      return report.seconds
+    }
+    const [same, renamed] = await rounds([measure('charge'), measure('renamed')])
+    console.log('| Waiting jobs | Same code, s | Renamed step, s |\n| ---: | ---: | ---: |')
+    console.log(`| ${MESSAGES} | ${spread(same)} | ${spread(renamed)} |\n\n${sampling}`)
+  } finally {
+    await server.stop()
+  }
+}
+
 if (isMainThread) {
   const { ONLY } = process.env
-  const alone = { memory, resume, workflows }
-  assert.ok(!ONLY || Object.hasOwn(alone, ONLY), `ONLY must be memory, resume or workflows, not ${ONLY}`)
+  const alone = { check, memory, resume, workflows }
+  assert.ok(!ONLY || Object.hasOwn(alone, ONLY), `ONLY must be check, memory, resume or workflows, not ${ONLY}`)
   if (!ONLY) await compare()
   await alone[ONLY || 'resume']()
 } else {
