@@ -75,7 +75,31 @@ class ServerWorld(WorkflowWorld):
                 self.manual_retries += 1
                 handle.retry()
                 self.work_to_end(handle)
+            if handle.get().state == "failed" and not self.oracle.violations:
+                self.repair(handle)
+                self.work_to_end(handle)
         return self.oracle.violations
+
+    def repair(self, handle):
+        """Retries from a random step. The others keep their outcomes and keys, unless they had failed."""
+        if not (steps := [step for step in handle.steps() if step.kind != "signal"]):
+            return
+        number = self.random.choice(steps).number
+        discarded = self.post(f"{handle._path}:repair", {"from_step_number": number, "validate_only": True})[
+            "discarded"
+        ]
+        names = {step["name"] for step in discarded}
+        handle.retry(from_step=number, discard=sorted(names))
+        self.manual_retries += 1
+        self.excused.update(names)
+        self.oracle.has_changed_path = True
+        self.oracle.retry(names | {step.name for step in handle.steps() if step.superseded})
+        self.oracle.binding = {site: it for site, it in self.oracle.binding.items() if it[0] != "winner"}
+        self.oracle.succeeded -= names
+        for name in (step["name"] for step in discarded if step["state"] == "completed"):
+            # The oracle refuses a key that another site has.
+            if name in self.oracle.keys:
+                self.oracle.keys[f"discarded {name}"] = self.oracle.keys.pop(name)
 
     def work_to_end(self, handle):
         deadline = time.monotonic() + WAIT

@@ -112,6 +112,61 @@ def run(spawn):
     return run
 
 
+def test_a_command_checks_waiting_jobs_without_writes_or_signals_and_a_job_is_repaired(run, on_postgres):
+    tasks = """
+        from django.db import transaction
+        from millpond import current_workflow
+        from millpond.django import workflow
+
+        writes = False
+        step = "pay"
+
+        @task
+        @workflow
+        async def order(address):
+            if writes:
+                await asyncio.to_thread(write)
+            await current_workflow().astep(step, str, address)
+            return await current_workflow().areceive_signal("go"), address
+
+        def write():
+            with transaction.atomic():
+                add.enqueue(1, 2)
+                get_backend().app.enqueue_all([get_backend().prepare(add, 3, 4)])
+            connection.close()
+    """
+    script = """
+        from django.core.management import CommandError, call_command
+        from millpond import MillpondError
+        from millpond.testing import TestServer
+        import shop.tasks
+
+        with TestServer(database=backend._database_keywords()) as server:
+            handle = backend.app.job_queue("default").job(order.enqueue("bad").id)
+            server.drain()
+            os.remove("signals")
+            shop.tasks.writes = True
+            call_command("millpond_check_waiting")
+            shop.tasks.step = "charge"
+            with pytest.raises(CommandError) as raised:
+                call_command("millpond_check_waiting", "--queue", "default")
+            assert raised.value.returncode == 1 and not os.path.exists("signals")
+            shop.tasks.writes = False
+            handle.cancel()
+            with pytest.raises(MillpondError, match="the option priority"):
+                handle.retry(input=backend.prepare(order.using(priority=1), "home"))
+            handle.retry(from_step="pay", input=backend.prepare(order, "home"))
+            handle.send_signal("go", 1)
+            server.drain()
+            assert (handle.result(0), stored()) == ([1, "home"], [["home"]])
+        command = [sys.executable, "-m", "django", "millpond_check_waiting"]
+        assert subprocess.run(command).returncode == 2
+    """
+    output = run(script, on_postgres, tasks=tasks)
+    for text in ("Checked 1 job, and found 0 problems", 'order: 1 job stored "pay"', "a check needs a running server"):
+        assert text in output
+
+
 def test_a_workflow_retries_its_steps_and_refuses_one_inside_its_own_atomic_block(run):
     tasks = """
         from django.db import transaction

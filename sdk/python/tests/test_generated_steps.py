@@ -13,9 +13,10 @@ A workflow also keeps these properties:
 4. A changed name or child starts nothing, and restoring the code finishes the job.
 5. Each value and error is restored exactly or refused.
 6. A plain manual retry never reopens a failure after which something started.
+7. A check of waiting jobs starts and stores nothing, and reports a changed workflow exactly if resuming it departs.
 
 MILLPOND_TEST_HANDLERS sets the number of handlers, and MILLPOND_TEST_SEED selects others. For every 32, one
-workflow, up to 1,000, also runs against a real server, without changed code or named retries.
+workflow, up to 1,000, also runs against a real server, without changed code or named retries, but with a retry from a step.
 """
 
 import gc
@@ -25,6 +26,7 @@ import random
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from generated_checks import CheckedWorld
 from generated_handlers import read_scenario, read_workflow
 from generated_runs import World
 from generated_server import ServerWorld
@@ -73,6 +75,12 @@ def test_a_workflow_keeps_its_properties(for_all):
     @for_all(BYTES.map(read_workflow))
     def check(scenario):
         assert WorkflowWorld(scenario).check() == [], scenario
+
+
+def test_a_check_reports_a_waiting_job_exactly_if_resuming_it_departs(for_all):
+    @for_all(BYTES.map(read_workflow))
+    def check(scenario):
+        CheckedWorld(scenario).check()
 
 
 def test_a_workflow_keeps_its_properties_on_a_server(server):

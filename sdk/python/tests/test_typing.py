@@ -40,6 +40,10 @@ def ask(text: str) -> int:
 app.task(queue="model", limit=model, cost=len, circuit_breaker=True)
 ask.using(cost=len)  # type: ignore[arg-type]
 
+add.enqueue(1, 2).retry(from_step="sum", input=add.prepare(1, 3), discard=["mail"])
+add.enqueue(1, 2).retry(input={"a": 1})  # type: ignore[arg-type]
+assert_type(app.check_waiting_jobs(sample=10).problems[0].jobs, list[str])
+
 shared: dict[str, Any] = {}
 urgent = app.task(queue="urgent")
 

@@ -574,6 +574,26 @@ def test_a_loser_can_start_a_step_at_any_time_near_the_end_of_its_race(fails, of
     assert world.result() == "done"
 
 
+def test_a_slow_loser_is_awaited_after_a_circuit_breaker_has_refunded_its_last_try():
+    async def slow(job):
+        await asyncio.sleep(5 if world.journal.steps else 0)
+        await job.using(retries=0).astep("slow", throw, Declined())
+
+    async def workflow(job):
+        await job.race([slow(job), job.astep("fast", asyncio.sleep, 1)])
+        await job.asleep_for("nap", 60)
+        return "done"
+
+    def refunded(item):
+        """The server keeps neither `replay` nor the outcome."""
+        kept = {name: value for name, value in item.items() if name not in ("replay", "final", "order")}
+        return kept | {"retry": True, "retry_delay": "86400s"} if item.get("exhausted") else item
+
+    world = simulate(workflow)
+    world.write = lambda items: [world.journal.write(refunded(item)) for item in items]
+    assert world.result() == "done"
+
+
 @pytest.mark.parametrize("turns", range(6))
 def test_a_loser_starts_no_step_between_the_delivery_of_the_winner_and_its_cancellation(turns):
     async def workflow(job):

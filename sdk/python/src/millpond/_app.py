@@ -12,6 +12,7 @@ from uuid import UUID
 from ._attached import TemporaryStore
 from ._batch import JobBatch, start_batch
 from ._batch_send import Members
+from ._check.report import SAMPLE_DEFAULT, check_waiting_jobs
 from ._client import DEFAULT_SCHEMA, Client, EventName, select_server
 from ._codec import Codec, coder_for
 from ._context import JobContext
@@ -40,7 +41,17 @@ from ._options import (
 )
 from ._queue_task import ABSENT, Decorator, QueueTask, QueueTaskOptions, StubOptions, stub_function
 from ._queues import Queue, Topic
-from ._records import Job, JobBatchStatus, JobQueueInfo, LimitInfo, Wire, read_batch, read_job_queue, read_limit
+from ._records import (
+    CheckReport,
+    Job,
+    JobBatchStatus,
+    JobQueueInfo,
+    LimitInfo,
+    Wire,
+    read_batch,
+    read_job_queue,
+    read_limit,
+)
 from ._send import PreparedJob, Sender
 from ._task import Task
 from ._task_rules import SharedQueueTaskOptions, take_rule_options
@@ -515,6 +526,16 @@ class Millpond:
         """Returns the stored jobs of a flow, each with its `ref`, `state` and `depends_on`."""
         return self._client.connection.pages(f"/jobFlows/{check_id(flow_id)}", "jobs")
 
+    def _check_waiting_jobs(
+        self, *, sample: int = SAMPLE_DEFAULT, queues: Sequence[str] | None = None
+    ) -> Operation[CheckReport]:
+        """Replays up to `sample` waiting jobs of workflows, from 1 to 1,000, and reports those that this code would stop.
+
+        No step runs, but code outside steps does, and its writes through Millpond are dropped. It needs a running server
+        and a viewer's key. Pass `queues` if other services share the environment.
+        """
+        return check_waiting_jobs(self._registry, sample, queues)
+
     def _ensure_environment(self) -> Operation[None]:
         """Creates the environment unless it exists, which needs the admin scope."""
         server = self._client.connection
@@ -537,6 +558,7 @@ class Millpond:
     schedules, aschedules = both(_schedules)
     workers, aworkers = both(_workers)
     get_flow, aget_flow = both(_get_flow)
+    check_waiting_jobs, acheck_waiting_jobs = both(_check_waiting_jobs)
     ensure_environment, aensure_environment = both(_ensure_environment)
 
     def close(self) -> None:

@@ -14,6 +14,7 @@ from ._declarations import TASKS_PER_QUEUE, Declarations, QueueDeclaration, link
 from ._deferred import Transaction
 from ._errors import MillpondError, invalid_field
 from ._http.connection import Connection
+from ._http.read_only import is_read_only
 from ._middleware import Layer
 from ._operation import Operation
 from ._queue_setup import QUEUE_DEFAULTS, change_queue, create_queue
@@ -132,7 +133,7 @@ class Client:
 
     def note_send(self, subject: str, connection: object) -> None:
         """Tests and inline mode send at once even with a connection."""
-        if self.on_immediate_send and connection is None and not self.inline and not Client.test_server:
+        if self.on_immediate_send and connection is None and not (self.inline or Client.test_server or is_read_only()):
             self.on_immediate_send(subject)
 
     def note_task(self, queue: str, name: str) -> None:
@@ -140,13 +141,13 @@ class Client:
 
     def open_transaction(self) -> Transaction | None:
         """Returns the transaction that the jobs of Django's tasks and of stubs follow without a `connection`."""
-        if not self.find_transaction or self.is_inline or self.connection.is_recorder:
+        if not self.find_transaction or self.is_inline or self.connection.is_recorder or is_read_only():
             return None
         return self.find_transaction()
 
     def run_inline(self, jobs: Iterable[tuple[str, str]]) -> Operation[None]:
         """In inline mode, runs the jobs with these queues and IDs. A test server leaves them for its `drain`."""
-        if self.inline and not Client.test_server:
+        if self.inline and not Client.test_server and not is_read_only():
             yield from self.inline(f"/jobQueues/{queue}/jobs/{id}" for queue, id in jobs)
 
     @property

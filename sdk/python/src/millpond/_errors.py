@@ -5,7 +5,7 @@ import re
 import reprlib
 from collections.abc import Iterable
 from datetime import timedelta
-from typing import Any, Literal, TypeAlias, get_args
+from typing import Any, Literal, NamedTuple, TypeAlias, get_args
 
 from ._running import encoded_attempts, jobs_with_codec, running
 
@@ -76,8 +76,17 @@ class TerminalError(Exception):
     """Fails the job without its remaining retries."""
 
 
+class Departure(NamedTuple):
+    """The facts by which a check of waiting jobs groups departures."""
+
+    cause: Literal["missing_step", "other_children", "refused_signal", "unfit_outcome", "steps_of_task"]
+    step: str | None
+
+
 class DepartureError(TerminalError):
     """A workflow's run has not repeated its stored steps. The job waits ten minutes for another release, then fails."""
+
+    _departure = Departure("steps_of_task", None)
 
 
 class InvalidReportError(MillpondError, TerminalError):

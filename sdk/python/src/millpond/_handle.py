@@ -18,6 +18,7 @@ from ._job_events import JobEvent, read_events
 from ._operation import Operation, Sleep, arun, both, run
 from ._options import Duration, duration, given, retried_steps
 from ._records import Job, JobStep, Wire, read_step
+from ._repair import PreparedInput, Repair
 from ._running import running
 from ._stores.steps import needing_steps
 from ._streams.response import events_response
@@ -144,14 +145,34 @@ class JobHandle(_Connected, Generic[R_co]):
         return was_unfinished
 
     def _retry(
-        self: "JobHandle[Any]", *, discard_steps: bool = False, steps: Sequence[str] | None = None
+        self: "JobHandle[Any]",
+        *,
+        discard_steps: bool = False,
+        steps: Sequence[str] | None = None,
+        from_step: str | int | None = None,
+        input: PreparedInput | None = None,
+        discard: Sequence[str] | None = None,
     ) -> Operation[bool]:
         """Runs the job once more if it has failed for good, and returns whether it had.
 
         `steps` names failed steps, calls and timed-out waits that run again even if later steps have followed them.
+
+        `from_step` and `input` repair a failed or cancelled job, and raise instead of returning false. `from_step` is
+        the name or number of a step that runs again, with whatever started after its outcome was received. `discard`
+        must name those of them that have had an effect. `input` is `task.prepare(...)` with the corrected arguments.
         """
+        repair = Repair(from_step, input, discard)
+        if repair.is_requested:
+            repair.check(self._client, self.queue, steps=steps, discard_steps=discard_steps)
+            return self._repair(repair)
         names = retried_steps(steps, discard_steps=discard_steps)
         return self._or_survivor(lambda handle: handle._retry_own(discard_steps, names))
+
+    def _repair(self, repair: Repair) -> Operation[bool]:
+        # The server would resume a job that was cancelled because another has taken its place.
+        handle = (yield from self._survivor()) or self
+        yield from repair.send(self._client, handle._path, handle)
+        return True
 
     def _retry_own(self, discard_steps: bool, names: list[str]) -> Operation[bool]:
         if inline := self._client.inline_steps.get(self.id):

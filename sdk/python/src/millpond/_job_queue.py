@@ -66,7 +66,8 @@ class JobQueue:
 
     def prepare(self, data: object = None, **options: Unpack[JobOptions]) -> PreparedJob[Any]:
         """Returns a job without sending it, for `enqueue_all`, a flow, a batch or a schedule."""
-        return PreparedJob(self.name, to_wire(options, JobOptions) | {"data": copy_json("data", data)})
+        fields = to_wire(options, JobOptions)
+        return PreparedJob(self.name, fields | {"data": copy_json("data", data)}, _given=frozenset(fields))
 
     def _ensure(self, **options: Unpack[JobQueueOptions]) -> Operation[JobQueueInfo]:
         """Creates the queue, or changes these options of the existing one."""

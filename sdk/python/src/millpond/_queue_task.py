@@ -109,7 +109,9 @@ class QueueTask(Task[P, R, C]):
         cost_max = self._client.cost_max(self.queue)
         options = self._rules.cost.added_to(self._options, received, cost_max, is_declared=not self._is_stub)
         fields = self._marked(options, is_declared=True) | {"data": data}
-        return PreparedJob(self.queue, fields, types if types.serves_handles else None, None, self._is_stub)
+        return PreparedJob(
+            self.queue, fields, types if types.serves_handles else None, None, self._is_stub, self._given
+        )
 
 
 class Decorator:

@@ -11,6 +11,7 @@ JobStateFilter: TypeAlias = JobState | Literal["ready", "deferred", "blocked"]
 """A job's state, or what a `created` or `retry` job waits for: a worker, its start time or a parent."""
 JobOrder: TypeAlias = Literal["oldest", "newest", "last_finished"]
 """`oldest` and `newest` go by creation. `last_finished` lists only finished jobs, the latest to finish first."""
+CheckKind: TypeAlias = Literal["departure", "input", "undeclared", "refused", "unreadable"]
 Wire: TypeAlias = dict[str, Any]
 """An object of the HTTP API."""
 
@@ -62,6 +63,16 @@ class JobWorkflow:
 
 
 @dataclass(frozen=True, slots=True)
+class JobRepair:
+    """A retry from a step, or with a new input."""
+
+    time: datetime
+    from_step: str | None
+    discarded_count: int
+    input_changed: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Job:
     """A job as it was when it was read. `attempts` and `logs` are filled only when it is read by its ID."""
 
@@ -98,6 +109,8 @@ class Job:
     workflow: JobWorkflow | None = None
     warnings: tuple[str, ...] = ()
     """The first five cases in which a task's steps may have gone wrong, such as a renamed step."""
+    repairs: tuple[JobRepair, ...] = ()
+    """The last ten, oldest first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,6 +149,36 @@ class JobStep:
     """Whether a workflow may leave it out, because a manual retry has reopened an earlier failure."""
     refused: bool = False
     """Whether it is a signal that did not fit its type in a workflow."""
+
+
+@dataclass(frozen=True, slots=True)
+class CheckProblem:
+    """The sampled jobs of one workflow that have the same problem."""
+
+    workflow: str
+    queue: str
+    kind: CheckKind
+    step: str | None
+    """For a departure, the name of the step, sleep, wait or call."""
+    count: int
+    jobs: list[str]
+    """Their IDs."""
+    message: str
+    """If it quotes an error, that is the first job's."""
+
+
+@dataclass(frozen=True, slots=True)
+class CheckReport:
+    """The result of `check_waiting_jobs`."""
+
+    checked: int
+    """The number of sampled jobs, without those that have finished or were deleted meanwhile."""
+    waiting: int
+    """The number of waiting jobs from which they were sampled."""
+    problems: list[CheckProblem]
+    """The largest group first."""
+    sampling: str
+    """A sentence that describes the sample."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -332,7 +375,12 @@ def read_job(job: Wire) -> Job:
         cost=job.get("cost"),
         workflow=JobWorkflow(**_declared(JobWorkflow, job["workflow"])) if job.get("workflow") else None,
         warnings=tuple(job.get("warnings", ())),
+        repairs=tuple(map(_read_repair, job.get("repairs", ()))),
     )
+
+
+def _read_repair(repair: Wire) -> JobRepair:
+    return JobRepair(**_declared(JobRepair, repair | {"time": _time(repair, "time")}))
 
 
 def read_caller(job: Wire) -> JobCaller | None:

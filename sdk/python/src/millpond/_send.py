@@ -16,6 +16,7 @@ from ._deferred import DeferredSend, Transaction
 from ._errors import MillpondError, invalid_field, seconds
 from ._handle import REFUSAL_KEYS, JobHandle
 from ._http.connection import JOBS_PER_REQUEST, PROBE_INTERVAL
+from ._http.read_only import is_read_only
 from ._integrations import tracing
 from ._middleware import around_send
 from ._operation import Operation
@@ -43,6 +44,8 @@ class PreparedJob(Generic[R_co]):
     _types: Types | None = field(default=None, repr=False, compare=False)
     _task: str | None = field(default=None, repr=False, compare=False)
     _follows_transaction: bool = field(default=False, repr=False, compare=False)
+    _given: frozenset[str] = field(default=frozenset(), repr=False, compare=False)
+    """The names of the options that were set for this job, and not by its task."""
 
 
 def check_prepared(job: object, name: str = "job") -> None:
@@ -73,7 +76,7 @@ class Sender:
     """Whether its caller uses the jobs' own IDs, whatever the commit makes of them."""
 
     def __post_init__(self) -> None:
-        if self.client.is_inline or self.client.connection.is_recorder:
+        if self.client.is_inline or self.client.connection.is_recorder or is_read_only():
             self.connection = None
         if self.connection is None or not Client.test_server:
             return

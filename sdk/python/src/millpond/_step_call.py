@@ -3,6 +3,7 @@
 import hashlib
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 
 @dataclass(frozen=True, slots=True)
@@ -12,11 +13,28 @@ class StepContext:
     occurrence: int
     """1 for the first use of the name."""
     idempotency_key: str
-    """The same whenever this step runs again, until a retry discards the job's steps."""
+    """The same whenever this step runs again, until a retry discards its result or changes the job's input."""
 
 
-def idempotency_key(scope: str, identity: str) -> str:
-    return hashlib.sha256(f"{scope}/{identity}".encode()).hexdigest()[:32]
+class KeySource(NamedTuple):
+    """What distinguishes a step's idempotency key among those of its job."""
+
+    name: str
+    occurrence: int
+    """A step that retries an earlier call has that call's."""
+    generation: int
+    """How often a repair has discarded the step after it had completed."""
+
+    @property
+    def identity(self) -> str:
+        return f"{self.occurrence}{self._suffix}/{self.name}"
+
+    def idempotency_key(self, scope: str) -> str:
+        return hashlib.sha256(f"{scope}{self._suffix}/{self.occurrence}/{self.name}".encode()).hexdigest()[:32]
+
+    @property
+    def _suffix(self) -> str:
+        return f"#{self.generation}" if self.generation else ""
 
 
 running_step: ContextVar[StepContext | None] = ContextVar("millpond_step", default=None)

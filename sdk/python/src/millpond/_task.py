@@ -143,7 +143,7 @@ class Task(Generic[P, R, C]):
         options = self._rules.cost.added_to(self._options, payload, cost_max, is_declared=is_declared)
         self._client.note_task(self.queue, self.name)
         fields = self._marked(options, is_declared=is_declared and is_declarable_name(self.name)) | {"data": payload}
-        return PreparedJob(self.queue, fields, types if types.serves_handles else None, self.name)
+        return PreparedJob(self.queue, fields, types if types.serves_handles else None, self.name, _given=self._given)
 
     def _marked(self, options: Wire, *, is_declared: bool) -> Wire:
         """Without a worker's declaration to take them from later, every option counts as given."""

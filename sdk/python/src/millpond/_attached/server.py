@@ -93,11 +93,14 @@ class AttachedServer:
         copy.password_file = self.password_file and self.password_file.without_function()
         return copy
 
-    def prepare(self) -> None:
-        """Precedes each request, whichever process runs the server."""
+    def check_socket(self) -> None:
         if not self._checked:
             check_host(self._path)
             self._checked = True
+
+    def prepare(self) -> None:
+        """Precedes each request, whichever process runs the server."""
+        self.check_socket()
         if self.password_file:
             _in_use.add(self)
             self.password_file.keep_fresh()

@@ -62,6 +62,8 @@ class AttemptState:
         self.is_stopping = False
         self.replays_every_step = False
         """Whether a test helper runs the workflow, from the top after each try of a step, and without retry delays."""
+        self.is_check = False
+        """Whether a check of waiting jobs runs the workflow, which ends before anything that is not a replay."""
         self.coroutine: asyncio.Task[Any] | None = None
         self._state = State.ACTIVE
 
@@ -123,6 +125,9 @@ class AttemptState:
 
     def replay_every_step(self) -> None:
         self.replays_every_step = self.rules.is_workflow
+
+    def only_replay(self) -> None:
+        self.is_check = True
 
     def end(self) -> None:
         self.has_ended = True

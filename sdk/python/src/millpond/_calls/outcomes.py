@@ -48,8 +48,8 @@ def _read(steps: Steps, step: Wire, request: CallRequest) -> Operation[list[Any]
 def _values(steps: Steps, request: CallRequest, failed_count: int, children: list[Wire]) -> Operation[list[Any]]:
     client = steps.attempt.client
     for child in children:
-        job = request.jobs[child["index"]]
-        if child.get("existing") and job._task and job.fields.get("dedup_key"):
+        job = request.job_at(child["index"])
+        if child.get("existing") and job and job._task and job.fields.get("dedup_key"):
             yield from client.shared_keys.note_refusal(
                 client.connection, "dedup_key", child["queue"], job._task, child["id"]
             )
@@ -60,7 +60,8 @@ def _value(request: CallRequest, failed_count: int, child: Wire) -> Any:
     subject = f"call {request.name!r}: job {child['id']} in {child['queue']}"
     output = child.get("output")
     if child["state"] == "completed":
-        types = request.jobs[child["index"]]._types
+        job = request.job_at(child["index"])
+        types = job._types if job else None
         try:
             return types.load_result(output) if types else output
         except Exception as mismatch:  # noqa: BLE001 - a model's own validator can raise anything

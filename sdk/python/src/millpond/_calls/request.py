@@ -20,6 +20,10 @@ class CallRequest(NamedTuple):
     is_single: bool = False
     """Whether the task gets one result instead of a list."""
 
+    def job_at(self, index: int) -> PreparedJob[Any] | None:
+        """A call that a repair has kept can have more children than the new input gives. Those count as the last."""
+        return self.jobs[min(index, len(self.jobs) - 1)] if self.jobs else None
+
     def checked_fields(self) -> Wire:
         """Returns the options in the format of `:call`."""
         if not isinstance(self.jobs, Sequence):

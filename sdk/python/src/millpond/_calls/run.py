@@ -65,6 +65,9 @@ def _check_same_children(steps: Steps, call: Call, total: int, digests: Wire | N
     """Results are matched by position, so a replay with another list would mix them up."""
     name = call.key.name
     check = steps.rules.check_children
+    if call.entry.get("input_changed"):
+        # A repair has kept its outcome. The server refuses another total if children remain to be sent.
+        return
     if call.entry and (stored := call.entry["call"]["total"]) != total:
         check(name, Change.POSITIONS, f"call {name!r} has {total} jobs, but had {stored} in an earlier run")
     earlier = replay_of(call.entry).get("digests")

@@ -28,6 +28,7 @@ class Upload:
         self._call = call
         self._request = request
         self._fields = fields | {"name": call.key.name, "occurrence": call.key.occurrence}
+        self._fields["started_after"] = call.started_after
         self._sender = Sender(steps.attempt.client)
 
     @property

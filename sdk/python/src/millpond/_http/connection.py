@@ -15,6 +15,7 @@ from .._version import __version__
 from .._wire.json import encode
 from .database_id import KnownDatabases
 from .newer_fields import NewerFields
+from .read_only import DroppedWrite, is_dropped, is_read_only
 from .response import decode
 from .transport import Exchange, Transport
 
@@ -99,8 +100,8 @@ class Connection:
         self._prefix = f"/v1/{environment}" if environment else "/v1"
         # Firewalls commonly refuse a request that has no User-Agent.
         self._headers = {"content-type": "application/json", "user-agent": f"millpond-python/{__version__}"}
-        # Without it, the server delivers no job whose steps have a stored failure.
-        self._headers["millpond-steps"] = "2"
+        # Without it, the server delivers no job whose steps have a stored failure, or were discarded by a repair.
+        self._headers["millpond-steps"] = "3"
         if api_key:
             self._headers["authorization"] = f"Bearer {api_key}"
 
@@ -122,6 +123,8 @@ class Connection:
 
         `path` is below the environment, unless it starts with `/v1/`.
         """
+        if is_dropped(method, path):
+            return DroppedWrite(method, path, body)
         path = self._base + (path if path.startswith("/v1/") else self._prefix + path)
         if query:
             path += f"?{urlencode(query)}"
@@ -172,6 +175,8 @@ class Connection:
     def _exchange(self, exchange: Exchange) -> Operation[Any]:
         if not self.attached:
             return (yield exchange)
+        if is_read_only():
+            return (yield from _without_launch(self.attached, exchange))
         self.attached.prepare()
         try:
             response = yield exchange
@@ -181,6 +186,18 @@ class Connection:
             raise self.attached.start() from None
         self.attached.confirm()
         return response
+
+
+def _without_launch(server: AttachedServer, exchange: Exchange) -> Operation[Any]:
+    """A launch would migrate the store to this release."""
+    server.check_socket()
+    try:
+        return (yield exchange)
+    except MillpondError as error:
+        if error.code == "unreachable":
+            error.message = f"a check needs a running server, and starts none; set MILLPOND_URL or url ({error})"
+            error.retryable = False
+        raise
 
 
 def _call_pause(error: MillpondError, backoff: float, left: float) -> float | None:

@@ -15,6 +15,7 @@ _FIELDS = {
     "declared_options": None,
     "send_id": None,
     "include_limit_delay": None,
+    "started_after": None,
     "timed_out": None,
     "warnings": None,
     "outage": "outage_on or a step's circuit_breaker=False has no effect",

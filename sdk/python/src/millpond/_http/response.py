@@ -16,7 +16,7 @@ _GATEWAY_DELAY_MAX = 60.0
 # A proxy's page can be JSON with status 200, so the routes of senders and workers must return one of these fields.
 _EXPECTED_FIELDS = [
     (re.compile(r"/jobQueues/[^/]+:(send|fetch|complete|fail|release|touch|report|step)$"), ("results", "jobs", "ids")),
-    (re.compile(r"/jobs:follow$"), ("jobs",)),
+    (re.compile(r"/jobs:(follow|sampleWaiting)$|:repair$"), ("jobs", "discarded")),
     (re.compile(r"/workers:(watch|abandon)$"), ("ready", "released_count")),
     (re.compile(r"/v1(/orgs(/[^/]+){5})?/jobQueues/[^/]+/jobs/[^/:]+(/steps|/parents)?$"), ("state", "steps", "jobs")),
     (re.compile(r"/jobBatches/[^/]+:add$|/jobs:declare$"), ("results",)),

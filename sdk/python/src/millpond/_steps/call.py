@@ -46,6 +46,8 @@ class Call:
     task: asyncio.Task[Any] | None
     """None for a blocking call."""
     is_replayed: bool
+    started_after: int
+    """The greatest order that the task had received when it made this call."""
     replay: Wire = field(default_factory=dict)
     """What each of its writes stores for later runs."""
     error: BaseException | None = None

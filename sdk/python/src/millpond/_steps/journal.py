@@ -9,10 +9,8 @@ from typing import Any
 
 from .._options import parse_duration
 from .._records import Wire, replay_of
+from .._step_call import KeySource
 from .call import Call, StepKey, key_of
-
-ASKED_AFTER = "asked_after"
-"""In the entry of a workflow's awaited call, the greatest order that the run had received when it made that call."""
 
 
 class Journal:
@@ -34,6 +32,7 @@ class Journal:
         self.was_suspended = any(not step.get("order") and step["state"] != "cancelled" for step in steps)
         """Whether an earlier run has come as far as a call whose outcome it did not receive."""
         self._entries = {key_of(step): step for step in steps}
+        self._key_generations: list[Wire] = listing.get("key_generations", [])
         has_optional = any(step.get("optional") for step in steps)
         self._listed = [(key_of(step), step["number"], step.get("optional")) for step in steps if has_optional]
         self._orders = itertools.count(max((step.get("order", 0) for step in steps), default=0) + 1)
@@ -42,7 +41,6 @@ class Journal:
         self._expected: list[tuple[float, StepKey]] = sorted(ordered, reverse=True)
         self._required: list[tuple[float, StepKey]] = []
         self._grace = 0.0
-        self._records_requests = False
         self._last_order: int = max(ordered)[0] if ordered else 0
         superseded = [step["order"] for step in steps if step.get("order") and step.get("superseded")]
         self._first_emitting_order: int = min([self._last_order, *superseded])
@@ -62,9 +60,7 @@ class Journal:
         self.position += 1
         entry = self._entries.pop(key, {})
         order = self._stored_order(entry)
-        call = Call(key, self.position, entry, order, after, task, is_replayed=order is not None)
-        if task and self._records_requests:
-            call.remember(ASKED_AFTER, self.received_order)
+        call = Call(key, self.position, entry, order, after, task, order is not None, self.received_order)
         if (kind, name) in self._taken_over:
             call.remember("follows", self._taken_over[kind, name])
         if self._awaits_cause(key):
@@ -104,9 +100,8 @@ class Journal:
         places = {key: step.get("order") or self._last_order + 0.5 for key, step in entries.items()}
         self._required = sorted(((place, key) for key, place in places.items()), reverse=True)
         # An outcome can cancel a slow branch, so it waits for the entries that an earlier run had asked for before it.
-        requests = [(min(_asked_after(step) + 0.5, places[key]), key) for key, step in entries.items()]
+        requests = [(min(step.get("started_after", math.inf) + 0.5, places[key]), key) for key, step in entries.items()]
         self._expected = sorted(self._required + requests, reverse=True)
-        self._records_requests = True
         self._grace = grace
 
     def first_missing(self, below: float = math.inf) -> StepKey | None:
@@ -132,6 +127,12 @@ class Journal:
     def precedes_optional(self, key: StepKey, number: int) -> bool:
         """Returns whether the call with this key can have led to the optional entry with this number."""
         return any(each == key and (is_optional or own < number) for each, own, is_optional in self._listed)
+
+    def key_source(self, key: StepKey, first: int) -> KeySource:
+        """Returns that of a step which shares its idempotency key with the occurrences from `first` on."""
+        named = (each for each in self._key_generations if each["name"] == key.name)
+        generations = (each["generation"] for each in named if first <= each["occurrence"] <= key.occurrence)
+        return KeySource(key.name, first, max(generations, default=0))
 
     def is_repeated(self, key: StepKey) -> bool:
         return key.occurrence > 1 or key._replace(occurrence=2) in self._entries
@@ -171,11 +172,6 @@ class Journal:
         if "order" in entry:
             return entry["order"] or None
         return 0 if entry["kind"] == "run" or entry["end_time"] <= self._last_unordered_start else None
-
-
-def _asked_after(step: Wire) -> float:
-    holders = (replay_of(step), step.get("error"))
-    return next((each[ASKED_AFTER] for each in holders if isinstance(each, dict) and ASKED_AFTER in each), math.inf)
 
 
 def _is_unordered(step: Wire) -> bool:

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple, Protocol
 
 from .._operation import Operation
 from .._records import Wire
-from .._step_call import StepContext
+from .._step_call import KeySource, StepContext
 from .call import Call
 from .lanes import Lane
 from .raised import Raised
@@ -39,8 +39,7 @@ class StepResults(Protocol):
 
 
 class IdempotencyKey(Protocol):
-    identity: str
-    """What is hashed into the key. A step that retries an earlier call has that call's."""
+    source: KeySource
 
     def step_context(self) -> StepContext:
         """Returns the `current_step()` of one try."""
@@ -99,7 +98,7 @@ class StepRules(Protocol):
     def screen_signals(self, wait: Call, load: Callable[[object], object]) -> Operation[None]:
         """Lets an unreceived wait exchange its signal, given the conversion that validates one."""
 
-    def check_mismatch(self, problem: str) -> None:
+    def check_mismatch(self, name: str, problem: str) -> None:
         """Halts the run if the task may not get an error for a signal that does not fit its type."""
 
     def release_fields(self, waiting: Iterable[Call]) -> Wire:

@@ -152,7 +152,8 @@ class _Step:
         self._started = now()
         try:
             with self._attempt.as_current(), self._steps.emitter.running(self._call.key, self._try_number):
-                result = yield StepCall(self._key.step_context(), self._key.identity, self._try_number, self._function)
+                identity = self._key.source.identity
+                result = yield StepCall(self._key.step_context(), identity, self._try_number, self._function)
         except BaseException as error:
             if isinstance(error, Exception):
                 self._error = error
@@ -204,10 +205,7 @@ class _Step:
         elif self._is_last_try:
             fields = self._failure(error) | retry | {"final": True, "exhausted": True, "order": 0}
         else:
-            shown = self._shown(error)
-            # The error holds `asked_after`, because a circuit breaker ignores a try that has `replay` and no delay.
-            shown["error"] |= self._call.replay
-            fields = shown | retry | {"retry": True}
+            fields = self._shown(error) | retry | {"retry": True}
         yield Shielded(self._store(fields, None, has_replay="replay" in fields))
         if self._call.state != "failed":
             yield from self._steps.announce_retry(self._attempt, self._name, error, self._duration)

@@ -16,6 +16,7 @@ from .._client import EventName
 from .._errors import CodecError, MillpondError, TerminalError
 from .._operation import Operation, arun, run
 from .._records import Wire
+from .._stores.read_only import ReadOnlySteps
 from .._stores.steps import InlineSteps, ServerSteps
 from .arguments import ParsedArguments
 from .emitter import Emitter
@@ -133,7 +134,7 @@ class TaskRun:
         attempt = self.attempt
         if attempt.rules.is_batch:
             return
-        has_steps = any(map(attempt.job.get, ("step_count", "has_input", "has_run_under_lease")))
+        has_steps = any(map(attempt.job.get, ("step_count", "has_input", "has_run_under_lease", "repaired")))
         source = attempt.job.get("source") or {}
         needs_source = attempt.rules.is_typed and "reason" in source
         if attempt.client.is_inline:
@@ -237,6 +238,8 @@ class TaskRun:
         client = attempt.client
         if self._local_steps:
             return self._local_steps
+        if attempt.is_check:
+            return ReadOnlySteps(client.connection, attempt.job, client.coder)
         if not client.is_inline:
             return ServerSteps(client.connection, attempt.job, lambda: attempt.is_cancelled, client.coder)
         store = client.inline_steps.setdefault(attempt.id, InlineSteps(client.connection, attempt.job, client.coder))

@@ -205,7 +205,7 @@ def _parse(steps: Steps, call: Call, load: Callable[[object], object]) -> object
         value = load(data)
     except MillpondError as error:
         message = f"signal {call.key.name!r}: {error}"
-        steps.rules.check_mismatch(message)
+        steps.rules.check_mismatch(call.key.name, message)
         record_receipt(steps, call, replay={"mismatch": message})
         raise TerminalError(message) from None
     if value is not data:

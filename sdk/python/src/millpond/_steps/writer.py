@@ -156,6 +156,8 @@ class Writer:
         replay = call.replay | item.pop("replay", {})
         if self.is_older_server:
             return {name: value for name, value in item.items() if name != "order"}
+        if not _implies_start(item, call):
+            item["started_after"] = call.started_after
         if "cancel" in item or not write.has_replay:
             return item
         if call.after and call.after.entry:
@@ -166,6 +168,12 @@ class Writer:
             replay["warned"] = topics
             self._unsaved_topics = []
         return item | {"replay": replay} if replay else item
+
+
+def _implies_start(item: Wire, call: Call) -> bool:
+    """Returns whether it updates an entry, or is the result of a step that started after the outcome before its own."""
+    is_result = call.key.kind == "run" and "error" not in item
+    return "number" in item or (is_result and item.get("order") == call.started_after + 1)
 
 
 def _read_item(call: Call) -> Wire:

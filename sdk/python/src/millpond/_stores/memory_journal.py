@@ -8,7 +8,10 @@ from .._records import Wire
 from .memory_calls import MemoryCalls
 
 _STEPS_MAX = 1000
-_STORED_FIELDS = ("kind", "name", "occurrence", "order", "replay", "result", "error", "tries", "final", "call")
+_STORED_FIELDS = (
+    *("kind", "name", "occurrence", "order", "started_after"),
+    *("replay", "result", "error", "tries", "final", "call"),
+)
 
 
 class MemoryJournal:
@@ -67,7 +70,7 @@ class MemoryJournal:
         """Takes the body of `:call`, and returns as `write` does."""
         counts = {"total": body["total"], "started": 0, "completed": 0, "failed": 0, "detached": body["detached"]}
         item = {"kind": "call", "name": body["name"], "occurrence": body["occurrence"], "order": 0, "call": counts}
-        item |= {name: body[name] for name in body.keys() & {"replay", "workflow"}}
+        item |= {name: body[name] for name in body.keys() & {"replay", "started_after", "workflow"}}
         reply = self.write(item | ({"duration": body["timeout"]} if "timeout" in body else {}))
         if (step := reply.get("step")) and (step["state"] == "pending" or reply["outcome"] == "stored"):
             self.calls.start(step, body["offset"], body["jobs"])

@@ -64,12 +64,13 @@ class ServerSteps:
         self._requests = AttemptRequests(server, job, is_cancelled)
 
     def load(self) -> Operation[Wire]:
-        """Returns the `steps` without unrefused signals, and any `input`, `source_input`, `linger` and `workflow`."""
+        """Returns the fields of all pages as one, with the job's `workflow` and without unrefused signals."""
         pages = yield from self._persist(lambda: self._server.whole_pages(f"{self._path}/steps"))
         listed = (step for page in pages for step in page["steps"] if step["kind"] != "signal" or step.get("refused"))
         steps = list(map(self._coder.decode_step, listed))
         listing = self._coder.decode_fields(pages[0], "input", "source_input")
-        return listing | {"steps": steps, "workflow": self._workflow}
+        generations = [each for page in pages for each in page.get("key_generations", ())]
+        return listing | {"steps": steps, "workflow": self._workflow, "key_generations": generations}
 
     def write(self, items: list[Wire]) -> Operation[list[Wire]]:
         """Returns the `outcome` of each item, with its `step`. A refusal raises `TerminalError`."""

@@ -268,12 +268,19 @@ class Execution:
     def _work(self, loop: Loop) -> Operation[None]:
         if self.rules.is_batch:
             return self._work_batch(loop)
+        if self.state.is_check:
+            return self._replay(loop)
         if self.rules.is_workflow:
             if self._job.get("is_from_older_server"):
                 return self._await_upgrade()
             self.task_run.announce_retries_with(functools.partial(announce_retry, loop))
         span = tracing.span(self._client, "process", self._job["queue"], [self._job])
         return self._conclude(self._run_with_middleware(loop), span, now())
+
+    def _replay(self, loop: Loop) -> Operation[None]:
+        """A check settles, logs and traces nothing."""
+        with self.state.as_current(), self._client.coder.hiding_values():
+            _, self.error = yield from self._run_with_middleware(loop)
 
     def _await_upgrade(self) -> Operation[None]:
         """An older server would store the steps as a task's, and give the job to any worker."""

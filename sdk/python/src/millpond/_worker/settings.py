@@ -44,14 +44,19 @@ class Settings:
 
 def load(settings: Settings) -> Registry:
     """Imports the application, and sets up logging unless it has done so."""
+    app = import_application(*settings.target)
+    set_up_logging(settings)
+    return app._registry
+
+
+def import_application(target: str, *arguments: str) -> Millpond:
     token = worker_is_importing.set(True)
     try:
-        app = _find(*settings.target)
+        app = _find(target, *arguments)
         app._registry.import_tasks()
     finally:
         worker_is_importing.reset(token)
-    set_up_logging(settings)
-    return app._registry
+    return app
 
 
 def set_up_logging(settings: Settings) -> None:

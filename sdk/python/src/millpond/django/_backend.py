@@ -29,6 +29,7 @@ from .._client import DEFAULT_SCHEMA, Client, Hooks
 from .._context import current_run
 from .._declarations import declarable, is_declarable_name, with_declared_options
 from .._errors import JobSuspended, MillpondError, SnoozeError, TerminalError, UnknownTaskError, chosen_outcome
+from .._http.read_only import is_read_only
 from .._operation import run
 from .._options import Duration, ScheduleOptions, given, schedule_fields
 from .._queue_setup import QUEUE_DEFAULTS
@@ -137,6 +138,8 @@ class MillpondBackend(BaseTaskBackend):
                 sender = Sender(self.app._client, connection)
             [handle] = run(sender.store([job]))
             update(result, id=handle.id, enqueued_at=timezone.now())
+            if is_read_only():
+                return
             signals.task_enqueued.send(type(self), task_result=result)
             if sender.client.inline:
                 run(sender.run_inline([handle]))
@@ -179,7 +182,8 @@ class MillpondBackend(BaseTaskBackend):
         Inside `atomic()`, these then wait for the commit as `enqueue` does, unless a handle is read before it.
         """
         self.validate_task(task)
-        return dataclasses.replace(self._prepare(task, args, kwargs), _follows_transaction=True)
+        names = frozenset([*getattr(task, "given_options", ()), *given(run_after=task.run_after)])
+        return dataclasses.replace(self._prepare(task, args, kwargs), _follows_transaction=True, _given=names)
 
     def periodic(
         self,
@@ -328,7 +332,8 @@ class MillpondBackend(BaseTaskBackend):
         result = task_result(job, self.alias)
         task = result.task
         rules = rules_of(task, self.options)
-        signals.task_started.send(type(self), task_result=result)
+        if not current_run().attempt.is_check:
+            signals.task_started.send(type(self), task_result=result)
         try:
             context = [TaskContext(task_result=result)] if task.takes_context else []
             args, kwargs = current_run().arguments(task.module_path, result.args, result.kwargs)

@@ -18,7 +18,7 @@ from ._results import update
 
 def announce_end(backend: type, result: TaskResult[..., Any]) -> None:
     # The outcome of an interrupted attempt is not stored.
-    if not current_job().cancelled:
+    if not current_job().cancelled and not current_run().attempt.is_check:
         signals.task_finished.send_robust(backend, task_result=result)
 
 

@@ -15,7 +15,7 @@ from uuid import UUID
 
 from ..._errors import TerminalError
 from ..._records import replay_of
-from ..._step_call import StepContext, idempotency_key
+from ..._step_call import KeySource, StepContext
 from ..call import Call, StepKey
 from ..gate import Gate
 from ..journal import Journal
@@ -64,6 +64,8 @@ class Repeats:
         self._read: set[StepKey] = set()
         """The calls whose key this or an earlier try has read, so that a service may have acted on it."""
         self._changed: set[str] = set()
+        self._has_new_input = any(each["input_changed"] for each in gate.attempt.job.get("repairs", ()))
+        """Whether a repair has changed the scope, and with it every digest of arguments."""
         self._last_wait_position = 0
 
     def key_of(self, call: Call, function: "functools.partial[object]", *, has_retries: bool) -> "_Key":
@@ -74,7 +76,7 @@ class Repeats:
             call.remember("arguments", digest)
             if call.state != "absent" and replay_of(call.entry).get("arguments", digest) != digest:
                 self._changed.add(name)
-        if name in self._changed and self._journal.is_repeated(call.key):
+        if name in self._changed and not self._has_new_input and self._journal.is_repeated(call.key):
             self._writer.warn_of_guess(
                 f"step {name!r} is repeated with other arguments than in an earlier run, so an item may get the result "
                 "of another; give each item its own name, or read the list in a step",
@@ -94,8 +96,8 @@ class Repeats:
         repeated = None
         if keyed and not has_retries and not call.entry and self._last_wait_position <= keyed.position:
             repeated = keyed.call
-        identity = f"{self._kept.get(call, call.key.occurrence)}/{name}"
-        return _Key(self, call, identity, repeated, self._raised.get(name))
+        source = self._journal.key_source(call.key, self._kept.get(call, call.key.occurrence))
+        return _Key(self, call, source, repeated, self._raised.get(name))
 
     def note_start(self, kind: str, task: object) -> None:
         """Programs for 0.5 rely on a new key for a step whose branch has made a `job.call` since its failure."""
@@ -123,7 +125,7 @@ class Repeats:
 
     def step_context(self, key: "_Key") -> StepContext:
         _, name, occurrence = key.call.key
-        step = _WatchedStep(self._gate.attempt.id, name, occurrence, idempotency_key(self._scope, key.identity))
+        step = _WatchedStep(self._gate.attempt.id, name, occurrence, key.source.idempotency_key(self._scope))
         vars(step)["on_read"] = functools.partial(self._note_read, key.call)
         return step
 
@@ -159,7 +161,7 @@ class Repeats:
 class _Key:
     repeats: Repeats
     call: Call
-    identity: str
+    source: KeySource
     repeated: Call | None
     """The failed call that it repeats at once, with the same arguments, after that has read its key."""
     earlier_error: BaseException | None

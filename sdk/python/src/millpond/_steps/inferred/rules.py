@@ -101,7 +101,7 @@ class InferredRules:
     def check_optional(self, call: Call, raised: Raised) -> None:
         """Only a workflow has optional steps."""
 
-    def check_mismatch(self, problem: str) -> None:
+    def check_mismatch(self, name: str, problem: str) -> None:
         """The task can catch it, and wait for the next signal."""
 
     def release_fields(self, waiting: Iterable[Call]) -> Wire:

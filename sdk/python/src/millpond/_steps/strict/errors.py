@@ -9,6 +9,7 @@ from contextvars import ContextVar
 from pathlib import PurePath
 from typing import Any, NoReturn
 
+from ..._errors import Departure
 from ..._records import Wire, replay_of
 from ..._wire.json import copy_json, encode, valid_text
 from ..._wire.snapshot import class_at, class_name
@@ -62,9 +63,10 @@ def load_error(gate: Gate, entry: Wire) -> BaseException:
     try:
         error = codec.load_error(replay["error"])
     except MissingClass as missing:
-        depart_without_class(gate, f"the stored error of step {name!r}", missing)
+        depart_without_class(gate, name, f"the stored error of step {name!r}", missing)
     except Unstorable:
-        depart(gate, f"the stored error of step {name!r} no longer fits its class; restore the class")
+        problem = f"the stored error of step {name!r} no longer fits its class; restore the class"
+        depart(gate, Departure("unfit_outcome", name), problem)
     note_origin(error, entry, "")
     codec.note_delivery()
     return error

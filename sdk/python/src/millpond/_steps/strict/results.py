@@ -7,7 +7,7 @@ import math
 from contextlib import suppress
 from typing import Any
 
-from ..._errors import CodecError, MillpondError
+from ..._errors import CodecError, Departure, MillpondError
 from ..._records import Wire, replay_of
 from ..._wire.error_attributes import attributes_of
 from ..._wire.json import copy_json, encode
@@ -62,10 +62,10 @@ class StrictResults:
             value = self._codec.load(result)
             return self._types.load_result(self._types.dump_result(value)) if self._types.has_result_type else value
         except MissingClass as missing:
-            depart_without_class(self._gate, subject, missing)
+            depart_without_class(self._gate, self._name, subject, missing)
         except Exception as error:  # noqa: BLE001 - a model's own validator can raise anything
-            remedy = "keep its members, and give new fields a default"
-            depart(self._gate, f"{subject} no longer fits its type; {remedy}", error)
+            problem = f"{subject} no longer fits its type; keep its members, and give new fields a default"
+            depart(self._gate, Departure("unfit_outcome", self._name), problem, error)
 
     def _fields(self, result: object) -> Wire:
         try:

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NoReturn
 
-from ..._errors import DepartureError, MillpondError, SnoozeError, TerminalError, chosen_outcome
+from ..._errors import Departure, DepartureError, MillpondError, SnoozeError, TerminalError, chosen_outcome
 from ..._operation import Operation
 from ..._records import Wire
-from ..._step_call import StepContext, idempotency_key
+from ..._step_call import KeySource, StepContext
 from ..._wire.typed import result_types
 from ..call import Call, StepKey
 from ..gate import Gate
@@ -53,9 +53,8 @@ class StrictRules:
         return False
 
     def key_of(self, call: Call, function: partial[object], *, has_retries: bool) -> IdempotencyKey:
-        identity = f"1/{call.key.name}"
-        key = idempotency_key(self._scope, identity)
-        return _Key(identity, StepContext(self._gate.attempt.id, call.key.name, 1, key))
+        source = self._journal.key_source(call.key, 1)
+        return _Key(source, StepContext(self._gate.attempt.id, call.key.name, 1, source.idempotency_key(self._scope)))
 
     def results_of(self, name: str, function: Callable[..., object], options: StepOptions) -> StepResults:
         # An annotation is not needed, and its conversion would lose the zone of a time.
@@ -83,12 +82,15 @@ class StrictRules:
         if missing := self._journal.first_missing(below):
             reached = call or next(iter(self._journal.calls.values()), None)
             self._depart(missing, f"reached {label(reached.key) if reached else 'complete()'}")
+        if self._gate.attempt.is_check and not (call and call.is_replayed):
+            self._gate.suspend("the check of waiting jobs has replayed the stored steps", {})
 
     def check_children(self, name: str, change: Change, problem: str) -> None:
         if self._journal.calls[StepKey("call", name, 1)].entry.get("optional"):
             # No release would match, because the retried step has changed the inputs.
             self._gate.fail(f"{problem}, before a manual retry; put what has changed into the call's name")
-        depart(self._gate, f"{problem}; compute its inputs in a step, and guard a change of the code with job.version")
+        remedy = "compute its inputs in a step, and guard a change of the code with job.version"
+        depart(self._gate, Departure("other_children", name), f"{problem}; {remedy}")
 
     def check_optional(self, call: Call, raised: Raised) -> None:
         """A compensation that ran for the retried failure would otherwise pass for that of a later one."""
@@ -104,8 +106,9 @@ class StrictRules:
     def screen_signals(self, wait: Call, load: Callable[[object], object]) -> Operation[None]:
         return self._signals.screen(wait, load)
 
-    def check_mismatch(self, problem: str) -> None:
-        depart(self._gate, f"an earlier run received the {problem}; guard a change of its type with job.version")
+    def check_mismatch(self, name: str, problem: str) -> None:
+        message = f"an earlier run received the {problem}; guard a change of its type with job.version"
+        depart(self._gate, Departure("refused_signal", name), message)
 
     def release_fields(self, waiting: Iterable[Call]) -> Wire:
         return self._signals.release_fields(waiting)
@@ -152,6 +155,7 @@ class StrictRules:
     def _depart(self, missing: StepKey, action: str, cause: Exception | None = None) -> NoReturn:
         depart(
             self._gate,
+            Departure("missing_step", missing.name),
             f"an earlier run stored {label(missing)}, but this run {action} without asking for it; make decisions "
             "inside steps, and guard a change of the code with job.version",
             cause,
@@ -173,7 +177,7 @@ class StrictRules:
 
 @dataclass(slots=True)
 class _Key:
-    identity: str
+    source: KeySource
     context: StepContext
 
     def step_context(self) -> StepContext:

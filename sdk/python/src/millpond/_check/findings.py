@@ -1,0 +1,72 @@
+"""What would stop one waiting job under this release."""
+
+from typing import NamedTuple
+
+from .._errors import CodecError, DepartureError, TerminalError, leaves
+from .._http.read_only import NoResponse
+from .._records import Wire
+from .._tasks.execution import Execution
+from .._tasks.registry import Registry
+from .._wire.stored_error import stored_error
+
+
+class Finding(NamedTuple):
+    cause: str
+    """A key of the table in `report.py`."""
+    step: str | None = None
+    detail: str | None = None
+
+
+def unreadable(error: BaseException) -> Finding:
+    return Finding("unreadable", detail=_describe(error))
+
+
+def prepare_replay(registry: Registry, job: Wire) -> Execution | Finding:
+    """Takes a job as it was read, with its `workflow`."""
+    client = registry.client
+    queue = job["queue"]
+    name = job["workflow"]["name"]
+    if (version := registry.workflows.get(name)) is None:
+        tasks = (client.task_options | client.task_finder()).get(queue, {})
+        return Finding("task" if name in tasks or queue in registry.queue_tasks else "undeclared")
+    if queue not in registry.queues and queue not in client.queue_options:
+        return Finding("undeclared")
+    if version < job["workflow"]["version"]:
+        return Finding("lower_version")
+    if job["data"] == {"$hidden": True}:
+        return Finding("unreadable", detail="the key hides payloads")
+    execution = Execution(registry, job | {"state": "active", "lease_generation": "0"}, lambda *_: None)
+    if not execution.rules.is_workflow:
+        return Finding("undeclared")
+    execution.state.only_replay()
+    return execution
+
+
+def finding_of(execution: Execution) -> Finding | None:
+    """Takes a replay that has ended, or that has its verdict."""
+    steps = execution.task_run.steps
+    if refusal := execution.task_run.refusal:
+        return unreadable(refusal) if isinstance(refusal, CodecError) else Finding("input", detail=str(refusal))
+    if steps and steps.gate.verdict:
+        return None if steps.gate.is_suspended else _finding_in(steps.gate.verdict)
+    # Once the workflow has asked for every step, an error is the job's own.
+    is_early = not steps or steps.journal.first_missing()
+    return unreadable(execution.error) if execution.error is not None and is_early else None
+
+
+def _finding_in(verdict: BaseException) -> Finding:
+    if not isinstance(verdict, DepartureError):
+        return Finding("refusal", detail=str(verdict)) if isinstance(verdict, TerminalError) else unreadable(verdict)
+    cause, step = verdict._departure
+    if cause == "unfit_outcome":
+        return Finding(cause, step, str(verdict))
+    if (raised := verdict.__cause__) is None:
+        return Finding(cause, step)
+    if dropped := next((each for each in leaves(raised) if isinstance(each, NoResponse)), None):
+        return unreadable(dropped)
+    return Finding(cause, step, f"the workflow raised {_describe(raised)}")
+
+
+def _describe(error: BaseException) -> str:
+    stored = stored_error(error)
+    return f"{stored['name']}: {stored['message']}".removesuffix(": ")
