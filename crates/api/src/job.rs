@@ -493,7 +493,7 @@ pub const SUPERVISE: Shape = Object(&[&[
 ]]);
 
 /// Every body, by the name of its OpenAPI component.
-pub const BODIES: [(&str, Shape); 38] = [
+pub const BODIES: [(&str, Shape); 40] = [
     ("JobBatchAddInput", batch::ADD),
     ("JobBatchInput", batch::CREATE),
     ("JobBatchRetryInput", batch::RETRY),
@@ -517,8 +517,10 @@ pub const BODIES: [(&str, Shape); 38] = [
     ("JobQueueUpdateInput", UPDATE_QUEUE),
     ("JobRedriveInput", REDRIVE),
     ("JobReleaseInput", RELEASE),
+    ("JobRepairInput", step::REPAIR),
     ("JobReportInput", REPORT),
     ("JobRequeueInput", REQUEUE),
+    ("JobSampleWaitingInput", step::SAMPLE_WAITING),
     ("JobScheduleInput", SCHEDULE),
     ("JobSendInput", SEND),
     ("JobSignalInput", step::SIGNAL),

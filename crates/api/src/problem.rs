@@ -37,6 +37,8 @@ pub enum Reason {
     DeadLetterMissing,
     /// The key's role, which is in `value`, never permits the operation.
     RoleRefused,
+    /// A repair would discard steps that have had an effect, and `discard` does not list them.
+    StepsNotListed,
     /// The task in `value` cannot become a workflow, because it has unfinished jobs with steps.
     TaskHasSteps,
 }

@@ -12,6 +12,7 @@ mod job;
 mod limit;
 mod queue;
 mod region;
+mod repair;
 mod result;
 mod sample;
 mod schedule;
@@ -40,6 +41,9 @@ pub use queue::{
     JobRateLimit, JobSubscription,
 };
 pub use region::{Region, RegionList};
+pub use repair::{
+    JobDiscardedStep, JobRepair, JobRepaired, JobWaiting, JobWaitingSample, JobWaitingWorkflow,
+};
 pub use result::{
     JobCallResult, JobCallResults, JobsAffected, JobsChanged, JobsCommitted, JobsPurged, JobsRedriven,
     JobsSent, JobsUpdated, RedriveDestination, SentJob,
@@ -47,7 +51,10 @@ pub use result::{
 pub use sample::{Percentile, Sample, SampleList};
 pub use schedule::{JobSchedule, JobScheduleList, Occurrence};
 pub use settings::{JobGroup, JobSettings, JobTemplate};
-pub use step::{JobSignalSent, JobStep, JobStepList, JobStepResult, JobStepsStored, JobWait, JobWorkflow};
+pub use step::{
+    JobKeyGeneration, JobSignalSent, JobStep, JobStepList, JobStepResult, JobStepsStored, JobWait,
+    JobWorkflow,
+};
 pub use stream::{FollowError, JobEvent, JobNews, JobReported, JobsFollowed};
 pub use value::{Generation, Json, Span, Time};
 pub use why::Why;

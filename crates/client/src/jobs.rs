@@ -42,6 +42,7 @@ mod job;
 mod limits;
 mod named_limits;
 mod queues;
+mod repair;
 mod report;
 mod roster;
 mod schedules;
@@ -73,6 +74,7 @@ pub use self::queues::{
     DeleteJobQueue, JobDeclaration, JobQueue, JobQueueSpec, JobQueueStatus, JobQueueUpdate, JobSubscription,
     NewJobQueue, Policy, Supervise,
 };
+pub use self::repair::{DiscardedStep, JobRepair, NewRepair};
 pub use self::report::{JobReport, LogLine, NewChunk};
 pub use self::roster::{HeldJob, WorkerQueue, WorkerState, WorkerStatus};
 pub use self::schedules::{Missed, NewSchedule, Occurrence, OccurrenceOutcome, Schedule, SkipReason};

@@ -375,11 +375,13 @@ impl From<inner::JobOutcome> for JobOutcome {
             | inner::JobOutcome::Followed(_)
             | inner::JobOutcome::Groups(_)
             | inner::JobOutcome::Limits(_)
+            | inner::JobOutcome::Repaired(_)
             | inner::JobOutcome::Searched(_)
             | inner::JobOutcome::Signalled(_)
             | inner::JobOutcome::Steps(_)
             | inner::JobOutcome::StepsStored(_)
             | inner::JobOutcome::StreamFull(_)
+            | inner::JobOutcome::Waiting(_)
             | inner::JobOutcome::Waits(_) => unreachable!("the embedding API has no such command"),
             inner::JobOutcome::Sent(own) => Self::Sent(own),
         }

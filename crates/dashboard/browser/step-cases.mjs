@@ -2,12 +2,23 @@
 
 import assert from 'node:assert/strict'
 
-import { jobWithSteps } from './harness.mjs'
+import { click, jobWithSteps, shows, texts } from './harness.mjs'
 
 const WRITE = { name: 'write', result: 'A draft' }
 const APPROVAL = { kind: 'wait', name: 'approval', duration: '1d' }
 
 const steps = async (c, id) => (await c.api(`jobQueues/q/jobs/${id}/steps`)).steps
+const names = async (c, id) => (await steps(c, id)).map(step => step.name)
+
+async function failedOrder(c) {
+  await c.jobQueue('q')
+  return jobWithSteps(c, 'q', ['charge', 'address', 'a "<b>"'].map((name, index) => ({ name, order: index + 1 })))
+}
+
+async function retryFrom({ page }, name) {
+  await page.getByTitle(name, { exact: true }).click()
+  await click(page, 'Retry from here…')
+}
 
 export const STEPS = {
   async 'signal-job'(c) {
@@ -35,6 +46,29 @@ export const STEPS = {
     await c.submit()
     const superseded = (await steps(c, id)).map(step => step.superseded)
     assert.deepEqual([await c.state(`q/${id}`), superseded], ['ready', [true, undefined]])
+  },
+  async 'retry-from-step'(c) {
+    const id = await failedOrder(c)
+    await c.page.goto(c.at(`/ui/queues/q/jobs/${id}`))
+    await retryFrom(c, 'address')
+    assert.deepEqual(await texts(c.page.locator('[data-key=discarded] li')), ['address Completed', 'a "<b>" Completed'])
+    await c.submit()
+    assert.deepEqual([await c.state(`q/${id}`), await names(c, id)], ['ready', ['charge']])
+  },
+  async 'edit-and-retry'(c) {
+    const id = await failedOrder(c)
+    await c.press(`queues/q/jobs/${id}`, 'Edit and retry…')
+    await c.submit({ data: ['{"zip": 7}', { zip: 7 }] }, () => c.api(`jobQueues/q/jobs/${id}`))
+    assert.deepEqual([await c.state(`q/${id}`), (await names(c, id)).length], ['ready', 3])
+  },
+  async 'edit-and-retry-from-step'(c) {
+    const id = await failedOrder(c)
+    await c.page.goto(c.at(`/ui/queues/q/jobs/${id}`))
+    await retryFrom(c, 'address')
+    await click(c.page, 'Edit the payload too…')
+    await c.submit({ data: ['{"zip": 7}', { zip: 7 }] }, () => c.api(`jobQueues/q/jobs/${id}`))
+    await shows(c.page, 'Retried from address with a new payload')
+    assert.deepEqual(await names(c, id), ['charge'])
   },
   async 'restart-job'(c) {
     await c.jobQueue('q')

@@ -83,6 +83,25 @@ test('a large call shows its failed and unfinished children, and pages through t
   assert.equal((await outline(page))[1], '.pages Timed out')
 })
 
+test('a retried child offers to retry its callers, and an encoded payload cannot be edited', async t => {
+  const env = await withQueues('repair')
+  const fail = async queue => env.api(`jobQueues/${queue}:fail`, { jobs: [await lease(env, queue)] })
+  await sendJobs(env, 'book', [{}])
+  const root = await suspendInCall(env, 'book', 'write', [{ queue: 'chapter' }])
+  await suspendInCall(env, 'chapter', 'print', [{ queue: 'page', data: { $encoded: 'secret' } }])
+  const [leaf] = (await fail('page')).ids
+  for (const queue of ['chapter', 'book']) await fail(queue)
+  const page = await open(t, server, env.at(`/ui/queues/page/jobs/${leaf}`))
+  assert.equal(await page.getByText('Edit and retry').count(), 0)
+  await click(page, 'Retry')
+  await shows(page, '2 of its callers have failed')
+  await click(page, 'Retry its callers')
+  assert.equal(await page.locator('h1').innerText(), root)
+  assert.equal((await env.api(`jobQueues/book/jobs/${root}`)).state, 'retry')
+  await page.goto(env.at(`/ui/actions/edit-and-retry?queue=page&id=${leaf}`))
+  await shows(page, 'is encoded')
+})
+
 test('steps are drawn to scale under their attempt, and a long series is folded', async t => {
   const env = await withQueues('steps')
   const page = await open(t, server)

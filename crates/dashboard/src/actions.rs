@@ -10,6 +10,7 @@ mod keys;
 mod limits;
 mod messages;
 mod outcome;
+mod repairs;
 mod resources;
 mod selection;
 mod target;
@@ -27,7 +28,7 @@ use crate::json::items;
 use crate::render::page;
 use crate::resource::id;
 use crate::visit::{NOTICE_PARAMETERS, Parameters, Visit};
-pub(crate) use edits::EDITED_BYTES_MAX;
+pub(crate) use edits::is_editable;
 use field::{Field, fill, fill_body};
 use outcome::{Outcome, Returns};
 use target::{count_failures, fit, resource_of};
@@ -100,6 +101,8 @@ enum Affects {
     One,
     /// One of the [resource's counts](crate::resource::Summary::counts). `$name` selects it by a field.
     Stored(&'static str),
+    /// The steps that a repair discards.
+    DiscardedSteps,
     Failures,
     /// The jobs that its body matches. `end` is the time field that excludes later ones.
     Matches {
@@ -118,6 +121,7 @@ fn all() -> impl Iterator<Item = &'static Action> {
         keys::ACTIONS,
         limits::ACTIONS,
         edits::ACTIONS,
+        repairs::ACTIONS,
         selection::ACTIONS,
         bulk::ACTIONS,
     ]
@@ -189,6 +193,7 @@ async fn form(
             let unknown = || Error::invalid(format!("{state:?} is not a state of this {}", summary.kind));
             json!({ "count": summary.counts.get(state).ok_or_else(unknown)? })
         }
+        Affects::DiscardedSteps => repairs::discarded_steps(visit, action, &mut values).await?,
         Affects::Failures => count_failures(visit, &mut values).await?,
         Affects::Matches { end } => bulk::count_matches(&visit.api, action, &mut values, end).await?,
         Affects::Members(state) => bulk::count_members(&visit.api, &values, state).await?,

@@ -49,8 +49,9 @@ pub use follow::{FollowCursor, FollowedJob, JobEvent, JobNews, Position};
 pub use intake::edit::{EditAction, JobEdit, SkippedEdit};
 pub use journal::{
     AfterFailure, CallLink, CallPhase, CallProgress, CallRow, Caller, ChildPage, ChildQuery, ChildRow,
-    ChildState, Journal, NewCall, NewSignal, NewStep, Resumption, SentAs, Signalled, StepAction, StepKind,
-    StepPage, StepRow, StepState, StepStored, StepView, Suspension, Workflow, WorkflowVersions,
+    ChildState, DiscardedStep, FromStep, Journal, NewCall, NewRepair, NewSignal, NewStep, Repair, Repaired,
+    Resumption, SentAs, Signalled, StepAction, StepKind, StepPage, StepRow, StepState, StepStored, StepView,
+    Suspension, WaitingJobs, Workflow, WorkflowVersions,
 };
 pub use millpond_recurrence::Kind as ScheduleKind;
 pub use model::entry::{JobEntry, JobKey, JobRange, JobRef, JobValue};

@@ -19,9 +19,10 @@ use crate::job::worker::{Cancellation, Watch, WorkerCommand, WorkerId, WorkerOut
 use crate::job::{
     AddMembers, ChildPage, ChildQuery, Declare, Declared, Fetch, Find, FlowJob, FlowMember, FollowedJob,
     GroupCounts, JobAction, JobBatchView, JobCommand, JobId, JobNews, JobOutcome, JobQueueChange,
-    JobQueueView, JobStep, JobView, LimitSettings, LimitView, Members, NewBatch, NewCall, NewJob, NewReport,
-    NewSchedule, NewSignal, NewStep, OutputPage, Policy, Redrive, Redriven, Relation, ScheduleRow, Search,
-    Searched, SentJob, SettleJobs, Signalled, Span, StartTime, StepPage, StepStored, Supervise, UpdateJobs,
+    JobQueueView, JobStep, JobView, LimitSettings, LimitView, Members, NewBatch, NewCall, NewJob, NewRepair,
+    NewReport, NewSchedule, NewSignal, NewStep, OutputPage, Policy, Redrive, Redriven, Relation, Repaired,
+    ScheduleRow, Search, Searched, SentJob, SettleJobs, Signalled, Span, StartTime, StepPage, StepStored,
+    Supervise, UpdateJobs, WaitingJobs,
 };
 use crate::outcome::Outcome;
 use crate::queue::{
@@ -199,6 +200,10 @@ requests! { [Job]
         JobCommand::Redrive(queue, redrive), JobOutcome::Redriven(results) => results;
     related_jobs(queue: Box<str>, job: JobId, relation: Relation, page: Option<OutputPage>) -> Members =
         JobCommand::Related { queue, job, relation, page }, JobOutcome::Members(members) => members;
+    repair_job(queue: Box<str>, repair: NewRepair) -> Repaired =
+        JobCommand::Repair(queue, Box::new(repair)), JobOutcome::Repaired(outcome) => outcome;
+    sample_waiting_jobs(queues: Vec<Box<str>>, size: usize) -> Vec<WaitingJobs> =
+        JobCommand::SampleWaiting { queues, size }, JobOutcome::Waiting(samples) => samples;
     report_job(queue: Box<str>, report: NewReport) -> (Vec<JobId>, bool) =
         JobCommand::Report(queue, Box::new(report)),
         JobOutcome::Affected(ids, _) => (ids, false), JobOutcome::StreamFull(ids) => (ids, true);

@@ -26,6 +26,7 @@ mod liveness;
 mod parent_failures;
 pub(crate) mod pools;
 mod rates;
+pub(crate) mod repairs;
 mod requests;
 mod searches;
 mod sql;

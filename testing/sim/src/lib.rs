@@ -190,6 +190,14 @@ pub fn run_steps(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Fa
     simulate::<jobs::steps::World>(seed, trace, "steps")
 }
 
+/// Runs the simulation of repairs for a seed.
+///
+/// # Errors
+/// The broken guarantee.
+pub fn run_repairs(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
+    simulate::<jobs::repairs::World>(seed, trace, "repairs_keep")
+}
+
 /// Runs the simulation of workflows for a seed.
 ///
 /// # Errors

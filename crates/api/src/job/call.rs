@@ -1,6 +1,6 @@
 //! The request body with which a job calls others.
 
-use super::step::{REPLAY, WORKFLOW};
+use super::step::{REPLAY, STARTED_AFTER, WORKFLOW};
 use super::{AT_SEND, CENTURY, COUNT_MAX, EDITABLE, JOBS_MAX, OPTIONS};
 use crate::shape::Shape::{self, Boolean, Duration, Generation, Integer, List, Object, QueueId, Text};
 use crate::shape::{optional, required};
@@ -23,4 +23,5 @@ pub const CALL: Shape = Object(&[&[
     optional("detached", Boolean, "Lets the children run on when the call or its job ends."),
     REPLAY,
     WORKFLOW,
+    STARTED_AFTER,
 ]]);

@@ -1,6 +1,6 @@
 //! The request bodies for steps and signals.
 
-use super::{BODY_BYTES_MAX, CENTURY, COUNT_MAX, NAME, OUTPUT, limit};
+use super::{BODY_BYTES_MAX, CENTURY, COUNT_MAX, DATA, JOBS_MAX, NAME, OUTPUT, limit};
 use crate::shape::Shape::{
     self, Boolean, Duration, Generation, Integer, Json, List, Object, Text, Uuid, Word,
 };
@@ -10,6 +10,14 @@ use crate::shape::{Field, clearable, filters, optional, required};
 pub const VERSION_HEADER: &str = "millpond-steps";
 /// The first version whose workers replay failed steps.
 pub const VERSION_WITH_FAILURES: u32 = 2;
+/// The first version whose workers continue a job whose steps a repair has changed.
+pub const VERSION_WITH_REPAIRS: u32 = 3;
+
+pub(super) const STARTED_AFTER: Field = optional(
+    "started_after",
+    Integer(0, COUNT_MAX),
+    "The greatest `order` that the handler had received when it called this. Default: the one before its own.",
+);
 
 pub(super) const REPLAY: Field = clearable(
     "replay",
@@ -59,6 +67,7 @@ const STEP: Shape = Object(&[&[
         Integer(0, COUNT_MAX),
         "The position at which the handler received the outcome, from 1, or 0 if it has not.",
     ),
+    STARTED_AFTER,
     REPLAY,
     clearable(
         "error",
@@ -115,6 +124,41 @@ pub const SIGNAL: Shape = Object(&[&[
     required("name", NAME, "The name for which the job waits."),
     clearable("data", OUTPUT, "What the wait returns: any JSON of up to 1 MiB."),
     optional("idempotency_key", NAME, "Skips the signal if the job has one with this name and key."),
+]]);
+
+/// `:repair`.
+pub const REPAIR: Shape = Object(&[
+    &filters([
+        optional(
+            "from_step",
+            NAME,
+            "The name of the step, sleep, wait or call from which the job runs again.",
+        ),
+        optional(
+            "from_step_number",
+            Integer(0, COUNT_MAX),
+            "Its `number`, if several have that name. Excludes `from_step`.",
+        ),
+    ]),
+    &[
+        clearable("data", DATA, "The new payload: any JSON of up to 4 MiB. It needs the right to send."),
+        optional(
+            "discard",
+            List(&NAME, 0, JOBS_MAX),
+            "The names of the further steps that may be discarded although they have had an effect.",
+        ),
+        optional("validate_only", Boolean, "Reports what would be discarded without changing anything."),
+    ],
+]);
+
+/// `jobs:sampleWaiting`.
+pub const SAMPLE_WAITING: Shape = Object(&[&[
+    optional("size", Integer(1, JOBS_MAX as u32), "The maximum number of jobs. Default: 200."),
+    optional(
+        "queues",
+        List(&NAME, 1, JOBS_MAX),
+        "The job queues to sample. Default: all that the key can reach.",
+    ),
 ]]);
 
 /// `:wake`.

@@ -37,12 +37,18 @@ pub struct Job {
     /// The number of its stored steps, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step_count: Option<u32>,
+    /// `true` if a repair has changed its steps. A worker then lists them even without a `step_count`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repaired: Option<bool>,
     /// The workflow that stored its first step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workflow: Option<JobWorkflow>,
     /// The time of the first of its consecutive runs that did not repeat its stored steps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub departure_time: Option<Time>,
+    /// Its last 10 retries from a step or with a new payload, oldest first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repairs: Option<Vec<super::JobRepair>>,
     /// Its workers' first 5 distinct warnings about its use of steps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warnings: Option<Vec<String>>,
@@ -188,6 +194,9 @@ pub struct FetchedJob {
     /// The number of its stored steps, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step_count: Option<u32>,
+    /// `true` if a repair has changed its steps. A worker then lists them even without a `step_count`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repaired: Option<bool>,
     /// Whether its parsed input is stored with its steps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub has_input: Option<bool>,

@@ -38,6 +38,9 @@ pub struct JobStep {
     /// The position at which the handler received its outcome, from 1, or 0 if it has not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order: Option<u32>,
+    /// The greatest `order` that the handler had received when it called this. Default: the one before its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub started_after: Option<u32>,
     /// Data that only workers interpret.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub replay: Option<Json>,
@@ -68,6 +71,20 @@ pub struct JobStep {
     /// `true` for a pending signal that a worker's schema has refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused: Option<bool>,
+    /// `true` for a call that was kept when the job's payload was corrected, so its children are not compared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub input_changed: Option<bool>,
+}
+
+/// The generation of a step's idempotency key.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobKeyGeneration {
+    /// The step's name.
+    pub name: String,
+    /// Which use of that name it is.
+    pub occurrence: u32,
+    /// How often a repair has discarded it after it had completed.
+    pub generation: u32,
 }
 
 /// The workflow that stored a job's first step.
@@ -95,6 +112,9 @@ pub struct JobStepList {
     /// How long a worker waits for slow branches before it suspends the job, on the first page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub linger: Option<Span>,
+    /// The keys that repairs have changed, including those of steps that have yet to run again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_generations: Option<Vec<JobKeyGeneration>>,
 }
 
 /// The response to `:step`.

@@ -21,6 +21,8 @@ const RESPONSES: &[fn(&mut SchemaGenerator) -> Schema] = &[
     SchemaGenerator::subschema_for::<response::JobList>,
     SchemaGenerator::subschema_for::<response::JobQueueList>,
     SchemaGenerator::subschema_for::<response::JobReferences>,
+    SchemaGenerator::subschema_for::<response::JobRepaired>,
+    SchemaGenerator::subschema_for::<response::JobWaitingSample>,
     SchemaGenerator::subschema_for::<response::JobSignalSent>,
     SchemaGenerator::subschema_for::<response::JobStepList>,
     SchemaGenerator::subschema_for::<response::JobChildList>,

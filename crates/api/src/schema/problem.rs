@@ -36,7 +36,7 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
                 "reason",
                 about(
                     json!({ "type": "string" }),
-                    "A case of the code: `dead_letter_missing`, `role_refused` or `task_has_steps`. Later releases may add others.",
+                    "A case of the code: `dead_letter_missing`, `role_refused`, `steps_not_listed` or `task_has_steps`. Later releases may add others.",
                 ),
             ),
             ("field", about(json!({ "type": "string" }), "The path of the invalid field.")),

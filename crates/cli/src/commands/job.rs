@@ -12,6 +12,7 @@ pub(super) mod id;
 pub(super) mod input;
 mod list;
 pub(super) mod options;
+mod repair;
 mod report;
 pub(super) mod send;
 mod show;
@@ -63,7 +64,7 @@ pub(crate) enum JobCommand {
     Report(report::Report),
     /// Queue cancelled jobs again
     Resume(change::Requeue),
-    /// Queue failed jobs again
+    /// Queue failed jobs again, or one from a step or with a corrected payload
     Retry(change::Retry),
     /// Send jobs to a job queue
     Send(send::Send),

@@ -212,6 +212,31 @@ fn settle_after_steps(server: &Server, steps: &[Value], verb: &str, settlement: 
 }
 
 #[test]
+fn a_retry_starts_from_a_step_with_a_corrected_payload() {
+    let (_directory, server) = server(&["--set", "retry_limit=0"]);
+    let steps = [(1, "charge"), (2, "address"), (3, "label")]
+        .map(|(order, name)| json!({ "name": name, "order": order }));
+    let id = settle_after_steps(&server, &steps, "fail", &json!({}));
+    let retry = |options: &[&str]| server.run(&[&["job", "retry", QUEUE, &id], options].concat());
+    for wrong in [&["--discard", "label"][..], &["--data", "1", "--discard-steps"], &["--data", "1", &id]] {
+        assert_eq!(retry(wrong).code, Some(2), "{wrong:?}");
+    }
+    let plan = retry(&["--from-step", "address", "--validate-only"]).done();
+    assert!(plan.contains(r#"2 steps: "address", "label" (needs --discard)"#), "{plan}");
+    let refusal = retry(&["--from-step", "address"]);
+    assert!(refusal.code == Some(1) && refusal.stderr.contains("label"), "{}", refusal.stderr);
+    let options = [QUEUE, &id, "--from-step-number", "1", "--discard", "label", "--data", r#"{"zip": 7}"#];
+    assert_eq!(server.json_one("job-retry", &options)["discarded"][1]["name"], "label");
+    let job = show(&server, &id);
+    assert_eq!(
+        json!([job["data"], job["step_count"], job["repairs"][0]["from_step"]]),
+        json!([{ "zip": 7 }, 1, "address"])
+    );
+    let shown = server.run(&["job", "show", QUEUE, &id]).done();
+    assert!(shown.contains(r#"retried from step "address" with a new payload"#), "{shown}");
+}
+
+#[test]
 fn a_workflows_job_shows_its_version_and_a_retry_names_its_failed_steps() {
     let (_directory, server) = server(&["--set", "retry_limit=0"]);
     let workflow = json!({ "name": "checkout", "version": 2 });

@@ -197,6 +197,9 @@ pub struct Job {
     /// The time of the first of its consecutive runs that did not repeat its stored steps.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub departure_time: Option<SystemTime>,
+    /// Its last 10 retries from a step or with a new payload, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub repairs: Vec<super::JobRepair>,
     /// Its workers' first 5 distinct warnings about its use of steps.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,

@@ -15,6 +15,12 @@ pub(super) async fn derive(visit: &Visit, action: &Action, values: &mut Paramete
         "send" => values.set("event_id", format!("dashboard-{}", now())),
         "run-schedule" => values.set("job", scheduled_job(visit, values).await?),
         "copy-job" => values.set("job", copied_job(visit, values).await?),
+        // It would only give the failed steps new idempotency keys.
+        "edit-and-retry" | "edit-and-retry-from-step" if super::edits::changes(action, values)? == "{}" => {
+            return Err(Error::invalid(
+                "the payload is unchanged; to keep it, go back and retry without an edit",
+            ));
+        }
         _ if action.edits.is_some() => values.set("changes", super::edits::changes(action, values)?),
         _ => {}
     }

@@ -13,10 +13,11 @@ use crate::api::parse;
 use crate::error::{Error, Result};
 use crate::format::readable_duration;
 use crate::json::{for_template, text};
+use crate::payload::hidden_label;
 use crate::visit::{Parameters, Visit};
 
 /// The largest payload that can be edited. A form holds it twice, percent-encoded.
-pub(crate) const EDITED_BYTES_MAX: usize = 128 << 10;
+const EDITED_BYTES_MAX: usize = 128 << 10;
 /// Starts the name of the hidden field that holds an input's original value.
 pub(super) const ORIGINAL: &str = "was_";
 
@@ -146,12 +147,31 @@ pub(super) const ACTIONS: &[Action] = &[
     },
 ];
 
+/// Returns whether a form can hold a job's payload. An edit of one that is hidden, or that a codec has encoded, would destroy it.
+pub(crate) fn is_editable(job: &Job) -> bool {
+    let data = job.data.text();
+    data.len() <= EDITED_BYTES_MAX
+        && hidden_label(data.as_bytes()).is_none()
+        && !data.contains(r#""$encoded":"#)
+}
+
+async fn editable_job(visit: &Visit, path: &str) -> Result<Value> {
+    let job: Job = visit.api.get_as(path).await?;
+    if !is_editable(&job) {
+        let limit = EDITED_BYTES_MAX >> 10;
+        return Err(Error::invalid(format!(
+            "this payload is encoded, hidden or over {limit} KiB; change it with an SDK"
+        )));
+    }
+    for_template(&job)
+}
+
 /// Fills in the inputs of an edit, and their original values.
 pub(super) async fn prefill(visit: &Visit, action: &Action, values: &mut Parameters) -> Result<()> {
     let Some(path) = action.edits else { return Ok(()) };
     let path = fill(path, action.fields, values, Field::segment)?;
     let current = match action.name {
-        "edit-job" => for_template(&visit.api.get_as::<Job>(&path).await?)?,
+        "edit-job" | "edit-and-retry" | "edit-and-retry-from-step" => editable_job(visit, &path).await?,
         "edit-job-queue" => json!(visit.api.get_as::<JobQueue>(&path).await?.spec),
         _ => visit.api.get(&path).await?["spec"].take(),
     };

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::flow::Flow;
 use super::stream;
-use crate::actions::EDITED_BYTES_MAX;
+use crate::actions::is_editable;
 use crate::error::{Result, optional, visible};
 use crate::job::{abandoned, describe, describe_member, status_of};
 use crate::json::for_template;
@@ -36,7 +36,8 @@ pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value>
     data["id"] = json!(item.id);
     data["survivor"] = json!(survivor(&item));
     data["payload"] = json!(Payload::of_json(item.data.text()).show());
-    data["is_editable"] = (item.data.text().len() <= EDITED_BYTES_MAX).into();
+    data["is_editable"] = is_editable(&item).into();
+    data["failed_caller"] = failed_caller(visit, &item).await?;
     let traceparent = item.trace_context.as_ref().and_then(|context| context.get("traceparent"));
     data["trace_id"] = traceparent.and_then(|header| header.split('-').nth(1)).into();
     let source_output = item.source.as_ref().and_then(|source| source.output.as_ref());
@@ -81,6 +82,25 @@ pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value>
         }
     }
     Ok(data)
+}
+
+/// Returns the top of the chain of failed jobs that have called a job, with their number. Its retry reaches all of them.
+async fn failed_caller(visit: &Visit, job: &Job) -> Result<Value> {
+    let mut top = Value::Null;
+    let mut next = job.caller.clone();
+    // The bound ends a cycle of reused IDs.
+    for count in 1..=job.caller.as_ref().map_or(0, |caller| caller.depth) {
+        let Some(caller) = next else { break };
+        let path = format!("jobQueues/{}/jobs/{}", caller.queue, caller.id);
+        let found = visible(visit.api.get_as::<Job>(&path).await)?;
+        let Some(failed) = found.filter(|job| job.state == JobState::Failed && job.redriven_as.is_none())
+        else {
+            break;
+        };
+        top = json!({ "queue": failed.queue, "id": failed.id, "count": count });
+        next = failed.caller;
+    }
+    Ok(top)
 }
 
 /// Returns the distinct names of the last steps that have failed or timed out, and are not about to run again.

@@ -41,6 +41,8 @@ pub(super) struct Row {
     pub(super) key: String,
     pub(super) kind: Kind,
     pub(super) name: String,
+    /// The number of its step, if the job can be retried from that.
+    pub(super) number: Option<u32>,
     pub(super) state: &'static str,
     /// What later runs do about its failure, or how a child belongs to its call.
     pub(super) remark: Option<&'static str>,
@@ -69,6 +71,7 @@ impl Row {
             kind,
             name,
             state,
+            number: None,
             remark: None,
             depth: 0,
             page: None,

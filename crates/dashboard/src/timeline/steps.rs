@@ -75,6 +75,7 @@ fn row(step: &JobStep, job_end: Option<Time>) -> Row {
     let tries = step.tries.map(|tries| format!("try {tries}"));
     let optional = (step.optional == Some(true)).then(|| "optional since a retry".to_owned());
     Row {
+        number: (kind != Kind::Signal).then_some(step.number),
         remark,
         is_work: kind == Kind::Step,
         note: step.deadline.filter(|_| is_pending).map(|at| format!("{deadline} {}", time::render(at.0))),

@@ -12,12 +12,14 @@ mod input;
 mod receipt;
 mod refused_signal;
 mod renewal;
+mod repair;
 mod resume;
 mod row;
 mod scope;
 mod signal;
 mod store;
 mod suspend;
+mod waiting;
 mod workflow;
 
 use std::ops::Bound::Included;
@@ -28,10 +30,12 @@ pub use call::{
     CallLink, CallPhase, CallProgress, CallRow, Caller, ChildPage, ChildQuery, ChildRow, ChildState, NewCall,
 };
 pub use failure::AfterFailure;
+pub use repair::{DiscardedStep, FromStep, NewRepair, Repair, Repaired};
 pub use resume::Resumption;
 pub use row::{Journal, StepKind, StepRow, StepState, Suspension};
 pub use signal::{NewSignal, SentAs, Signalled};
 pub use store::{NewStep, StepAction, StepStored};
+pub use waiting::WaitingJobs;
 pub use workflow::{Workflow, WorkflowVersions};
 
 use super::transaction::charge::ENTRY_BYTES;
@@ -67,7 +71,7 @@ impl StepView {
 /// Some of a job's steps.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StepPage {
-    /// The steps, in order.
+    /// The steps, in order, with the placeholders of discarded ones.
     pub steps: Vec<StepView>,
     /// The number at which the next page starts.
     pub next: Option<u32>,
@@ -218,6 +222,24 @@ impl Transaction<'_> {
         journal.count(&row);
         let step = StepView { number, row: Arc::new(row), result, long_replay };
         self.put_step(&Place::own(job), &step);
+        step
+    }
+
+    /// Adds a step in the place of the one that a repair has discarded, or else at the end. The caller saves the job.
+    fn add_step(
+        &mut self,
+        job: &mut Job,
+        placeholder: Option<&StepView>,
+        row: StepRow,
+        result: Option<Arc<str>>,
+        long_replay: Option<Arc<str>>,
+    ) -> StepView {
+        let Some(old) = placeholder else { return self.append(job, row, result, long_replay) };
+        let step = StepView { number: old.number, row: Arc::new(row), result, long_replay };
+        self.rewrite(job, &old.row, &step);
+        if step.row.kind == StepKind::Wait {
+            self.index_as_pending(job, &step);
+        }
         step
     }
 

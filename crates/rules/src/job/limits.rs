@@ -111,6 +111,8 @@ pub const LOG_BYTES_MAX: usize = 64 << 10;
 pub const LOG_LINES_MAX: usize = 1_000;
 /// The number of recent occurrences that a schedule keeps.
 pub const OCCURRENCES_KEPT: usize = 10;
+/// The most repairs in a job's history.
+pub const REPAIRS_KEPT: usize = 10;
 /// The most steps that a job can store, and the most signals.
 pub const JOURNAL_STEPS_MAX: u32 = 1_000;
 /// The largest size of a job's steps and signals.

@@ -271,6 +271,12 @@ pub enum PlantedFault {
     ReceivedFailureRenewed,
     /// A signal that a worker refuses is not stored again.
     RefusedSignalLost,
+    /// A retry from a step also discards one that had started beside it.
+    RepairDiscardsSibling,
+    /// A retry from a step discards a completed one that its request does not list.
+    RepairDiscardsUnlisted,
+    /// A completed step that a repair discards runs again with its old idempotency key.
+    RepairedStepKeepsKey,
     /// A workflow's retry of a step passes a limit that ignores resumed jobs.
     StepRetrySkipsLimit,
     /// A workflow's new step does not renew the job's attempts.
@@ -452,6 +458,10 @@ impl PlantedFault {
         Self::StepRetrySkipsLimit,
         Self::WorkflowAttemptsNotRenewed,
     ];
+
+    /// The faults that only repairs reveal.
+    pub const REPAIRS: [Self; 3] =
+        [Self::RepairDiscardsSibling, Self::RepairDiscardsUnlisted, Self::RepairedStepKeepsKey];
 
     /// Enables a fault on this thread, or with `None` disables it.
     pub fn plant(fault: Option<Self>) {

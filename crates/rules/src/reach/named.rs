@@ -129,6 +129,7 @@ impl Reach {
             | C::PauseSchedule { queue, .. }
             | C::Purge(queue, _)
             | C::Related { queue, .. }
+            | C::Repair(queue, _)
             | C::Report(queue, _)
             | C::Samples { queue, .. }
             | C::Settle(queue, _)
@@ -138,7 +139,7 @@ impl Reach {
             | C::Wait { queue, .. }
             | C::Wake { queue, .. } => self.check(queue),
             C::AddToBatch(_, add) => self.check_members(add),
-            C::AwaitBacklogs(queues) => self.check_all(queues),
+            C::AwaitBacklogs(queues) | C::SampleWaiting { queues, .. } => self.check_all(queues),
             C::Call(queue, call) => {
                 self.check(queue)?;
                 call.jobs.iter().try_for_each(|(queue, job)| self.check_job(queue, &job.options))

@@ -71,6 +71,9 @@ fn job_command_bytes(command: &JobCommand) -> usize {
             jobs.iter().map(|job| size_of_val(job) + job.queue.len() + text(&job.after)).sum()
         }
         JobCommand::Publish { job: new, .. } => job(new),
+        JobCommand::Repair(_, repair) => {
+            repair.data.as_ref().map_or(0, text) + repair.discard.iter().map(|name| name.len()).sum::<usize>()
+        }
         JobCommand::Report(_, new) => report(new),
         JobCommand::Send(_, jobs) | JobCommand::SendAfter { jobs, .. } => jobs.iter().map(job).sum(),
         JobCommand::Settle(_, settle) => text(&settle.output) + settle.jobs.iter().map(target).sum::<usize>(),

@@ -11,6 +11,7 @@ pub(crate) mod job_call;
 pub(crate) mod job_declaration;
 pub(crate) mod job_input;
 pub(crate) mod job_queue;
+pub(crate) mod job_repair;
 mod job_settings;
 pub(crate) mod job_step;
 pub(crate) mod job_stream;

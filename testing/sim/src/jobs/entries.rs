@@ -33,17 +33,18 @@ pub(super) fn lane(job: &Job) -> Option<String> {
         _ if matches!(job.aside(), Some(Aside::Cost(_))) => return None,
         Policy::Singleton | Policy::Stately => job.key(),
         _ if job.is_fair || job.row.needs_current_worker() || job.row.behind || job.aside().is_some() => "",
-        _ if job.row.waits_for_key || job.row.workflow().is_some() => "",
+        _ if job.row.waits_for_key || job.row.workflow().is_some() || job.row.is_repaired() => "",
         _ => group.map(|_| "")?,
     };
     let (id, tier) = group.map_or(("", ""), |group| (&group.id, group.tier.as_deref().unwrap_or_default()));
     let failed = if job.row.needs_current_worker() { "/failed" } else { "" };
+    let repaired = if job.row.is_repaired() { "/repaired" } else { "" };
     let resumed = if job.row.resumption == Some(Resumption::Apart) { "/resumed" } else { "" };
     let behind = if job.row.behind { "/behind" } else { "" };
     let waits = if job.row.waits_for_key { "/waits" } else { "" };
     let workflow = job.row.workflow().map(|own| format!("/{}/{}", own.version, own.name)).unwrap_or_default();
     Some(format!(
-        "lane/{key}\u{1}{id}\u{1}{tier}\u{1}{}{failed}{resumed}{behind}{waits}{workflow}\u{1}",
+        "lane/{key}\u{1}{id}\u{1}{tier}\u{1}{}{failed}{repaired}{resumed}{behind}{waits}{workflow}\u{1}",
         job.delivery.priority
     ))
 }
@@ -196,6 +197,16 @@ impl Expected {
         let awaited = job.row.suspension(&job.delivery);
         if awaited.is_some_and(|step| matches!(step.kind, StepKind::Call | StepKind::Wait)) {
             self.count(key(job, "waiting/"));
+        }
+        if let Some(workflow) = job.row.workflow().filter(|_| job.state().is_queued()) {
+            let version = format!("{:08x}/{}", workflow.version, workflow.name);
+            let steps = job.row.listed_step_count();
+            let name = awaited.map_or("", |step| &step.name);
+            self.count(key(job, format_args!("position_count/{version}")));
+            self.index(
+                ordered(job, format_args!("position/{version}\u{1}{steps:04x}\u{1}{name}\u{1}")),
+                job,
+            )?;
         }
         job.row
             .wait_lists

@@ -16,6 +16,7 @@ mod pools;
 #[cfg(feature = "power-cut")]
 mod power_cuts;
 mod redrive;
+mod repairs;
 mod repeated_leases;
 mod rows_read;
 mod seeds;

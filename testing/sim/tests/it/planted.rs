@@ -3,7 +3,7 @@
 use millpond_rules::planted::PlantedFault;
 use millpond_sim::{
     Trace, run, run_apps, run_calls, run_damaged_steps, run_fan_out, run_jobs, run_limits, run_pools,
-    run_steps, run_streams, run_tasks, run_transactions, run_workers, run_workflows,
+    run_repairs, run_steps, run_streams, run_tasks, run_transactions, run_workers, run_workflows,
 };
 
 /// The number of seeds within which a fault must be detected.
@@ -42,6 +42,8 @@ fn first_seed_that_fails(fault: PlantedFault) -> Option<(u64, String)> {
             run_workers(seed, Trace::default()).err()
         } else if PlantedFault::STEPS.contains(&fault) {
             run_steps(seed, Trace::default()).err()
+        } else if PlantedFault::REPAIRS.contains(&fault) {
+            run_repairs(seed, Trace::default()).err()
         } else if PlantedFault::WORKFLOWS.contains(&fault) {
             run_workflows(seed, Trace::default()).err()
         } else if PlantedFault::DAMAGE.contains(&fault) {
@@ -98,6 +100,11 @@ fn every_planted_fault_of_workers_is_found() {
 fn every_planted_fault_of_steps_is_found() {
     assert_found(&PlantedFault::STEPS);
     assert_found(&PlantedFault::DAMAGE);
+}
+
+#[test]
+fn every_planted_fault_of_repairs_is_found() {
+    assert_found(&PlantedFault::REPAIRS);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use millpond_client::jobs::{JobTarget, Jobs};
 use serde_json::json;
 
 use super::failure::failed;
+use super::repair::Repair;
 use super::{id, input};
 use crate::commands::Common;
 use crate::confirm::Confirm;
@@ -133,6 +134,9 @@ pub(crate) struct Retry {
     steps: Vec<String>,
 
     #[command(flatten)]
+    repair: Repair,
+
+    #[command(flatten)]
     requeue: Requeue,
 }
 
@@ -140,6 +144,9 @@ impl Retry {
     pub(super) async fn run(&self) -> Outcome {
         let wording = Wording { verb: "retry", done: "retried", states: "failed and not yet redriven" };
         let targets = &self.requeue.targets;
+        if self.repair.is_given() {
+            return self.repair.run(&targets.common, &targets.queue, &targets.jobs).await;
+        }
         let mut jobs = self.requeue.jobs();
         jobs.iter_mut().for_each(|job| job.steps.clone_from(&self.steps));
         targets.change(&wording, jobs, async |api, jobs| api.retry(&targets.queue, jobs).await).await

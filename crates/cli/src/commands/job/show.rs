@@ -96,6 +96,7 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference], jour
         ("steps", job.step_count.map(|count| count.to_string()).unwrap_or_default()),
         ("workflow", job.workflow.as_ref().map(workflow).unwrap_or_default()),
         ("departed", job.departure_time.map(when).unwrap_or_default()),
+        ("repairs", job.repairs.iter().map(super::repair::describe).collect::<Vec<_>>().join("; ")),
         ("warnings", job.warnings.join(" ")),
         ("chunks", job.chunk_count.map(|count| count.to_string()).unwrap_or_default()),
         ("waiting for", job.waiting_for.as_ref().map(waiting_for).unwrap_or_default()),

@@ -6,6 +6,7 @@ use super::{Declaration, QueueOptions, Setting, SettingSet};
 use crate::job::limits::TASK_RETRY_DELAY_MAX;
 use crate::job::transaction::Job;
 use crate::job::{JobOptions, JobQueueRow, JobSettings, NewJob, UpdateJobs};
+use crate::outcome::Rejection;
 use crate::planted;
 
 /// The settings to which more specific options apply.
@@ -191,6 +192,22 @@ impl Job {
         if self.task_options() != before.as_ref() && self.follows_declarations() {
             self.inherit_again(&queue);
         }
+    }
+
+    /// Notes a corrected payload, unless that names another task of a queue whose tasks have names.
+    pub(in crate::job) fn keep_task(&mut self, data: Option<&str>) -> Result<(), Rejection> {
+        let task = data.and_then(task_name);
+        if self.row.renamed || task == self.row.task {
+            return Ok(());
+        }
+        let has_named_tasks =
+            self.queue.declaration.as_ref().is_some_and(|declared| !declared.tasks.is_empty());
+        if let Some(own) = self.row.task.as_ref().filter(|_| has_named_tasks) {
+            let value = task.as_deref().unwrap_or("missing");
+            return Err(Rejection::out_of_range("data.task", value, format!("the job's own task, {own}")));
+        }
+        self.edit().task = task;
+        Ok(())
     }
 
     /// Version 0.4 did not store them. The version that does is also the first to scope steps by queue.

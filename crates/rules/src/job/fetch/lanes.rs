@@ -53,6 +53,7 @@ impl Job {
         let id = group.map_or("", |group| &group.id);
         let tier = group.and_then(|group| group.tier.as_deref()).unwrap_or_default();
         let failed = if self.row.needs_current_worker() { "/failed" } else { "" };
+        let repaired = if self.row.is_repaired() { "/repaired" } else { "" };
         let resumed = if self.resumes_apart() { "/resumed" } else { "" };
         let behind = if self.row.behind { "/behind" } else { "" };
         let waits = if self.row.waits_for_key { "/waits" } else { "" };
@@ -60,13 +61,14 @@ impl Job {
         let workflow = workflow.unwrap_or_default();
         let priority = self.delivery.priority;
         let lane = format_args!(
-            "{key}{separator}{id}{separator}{tier}{separator}{priority}{failed}{resumed}{behind}{waits}{workflow}"
+            "{key}{separator}{id}{separator}{tier}{separator}{priority}{failed}{repaired}{resumed}{behind}{waits}{workflow}"
         );
         let has_lane = one_active
             || group.is_some()
             || self.queue.fair
             || self.aside().is_some()
             || self.row.needs_current_worker()
+            || self.row.is_repaired()
             || self.row.workflow().is_some()
             || self.row.behind
             || self.row.waits_for_key;

@@ -111,8 +111,9 @@ fn needs_other_workflow(job: &Job, fetch: &Fetch, why: &mut Option<JobWhy>) -> b
 }
 
 fn needs_newer_worker(job: &Job, fetch: &Fetch, why: &mut Option<JobWhy>) -> bool {
-    let is_outdated =
+    let misreads_failure =
         job.row.needs_current_worker() && !fetch.replays_failures && !planted!(OlderWorkerGetsFailure);
+    let is_outdated = misreads_failure || job.row.is_repaired() && !fetch.replays_repairs;
     if is_outdated {
         why.get_or_insert(JobWhy::WorkersOutdated(job.row.id));
     }

@@ -78,7 +78,12 @@ impl Transaction<'_> {
             return Ok(());
         }
         let steps = self.steps_at(place, 0..journal.length)?;
-        self.edit_calls(&steps, CallRow::release)
+        self.release_calls_of(&steps)
+    }
+
+    /// Gives up the calls among these steps. Their unfinished children are cancelled, unless they are detached.
+    pub(super) fn release_calls_of(&mut self, steps: &[StepView]) -> RuleResult<()> {
+        self.edit_calls(steps, CallRow::release)
     }
 
     fn call_steps(&mut self, job: &Job) -> RuleResult<Vec<StepView>> {

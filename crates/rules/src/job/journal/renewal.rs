@@ -20,8 +20,18 @@ impl StepRow {
         self.order.filter(|order| *order > 0 && !self.superseded)
     }
 
+    /// Returns whether a retry repeats it if no step depends on it.
+    pub(super) fn is_renewable(&self, is_workflow: bool, has_failed: bool) -> bool {
+        let is_failed = match self.state {
+            StepState::Failed => self.kind == StepKind::Call || is_workflow && self.is_final,
+            StepState::TimedOut => has_failed,
+            _ => false,
+        };
+        is_failed && !self.superseded
+    }
+
     /// Makes the job's next run repeat it. A run has all its retries again, and its next try has the next number.
-    fn renew(&mut self) {
+    pub(super) fn renew(&mut self) {
         self.superseded = true;
         if self.kind == StepKind::Run {
             self.state = StepState::Failed;
@@ -33,7 +43,7 @@ impl StepRow {
 }
 
 /// Returns whether a later step of the journal has taken this one's place, which is how a wait is repeated.
-fn is_repeated(step: &StepView, steps: &[StepView]) -> bool {
+pub(super) fn is_repeated(step: &StepView, steps: &[StepView]) -> bool {
     let row = &step.row;
     let mut later = steps.iter().filter(|other| other.number > step.number).map(|other| &other.row);
     row.kind == StepKind::Wait
@@ -52,14 +62,10 @@ impl Transaction<'_> {
             return Ok(());
         }
         for old in self.steps_of(job)? {
-            let is_renewable = match old.row.state {
-                StepState::Failed => old.row.kind == StepKind::Call || is_workflow && old.row.is_final,
-                StepState::TimedOut => has_failed,
-                _ => false,
-            };
+            let is_renewable = old.row.is_renewable(is_workflow, has_failed);
             let is_unreceived =
                 old.row.order == Some(0) || old.row.is_final && planted!(ReceivedFailureRenewed);
-            if is_renewable && is_unreceived && !old.row.superseded && !planted!(TimeoutSurvivesRetry) {
+            if is_renewable && is_unreceived && !planted!(TimeoutSurvivesRetry) {
                 let mut step = old.clone();
                 step.edit().renew();
                 self.rewrite(job, &old.row, &step);
@@ -85,7 +91,7 @@ impl Transaction<'_> {
         let first_order =
             first_order.filter(|_| job.row.workflow().is_some() && !planted!(LaterStepStaysRequired));
         let may_follow = |row: &StepRow| {
-            row.kind != StepKind::Signal
+            row.is_of_handler()
                 && first_order.is_some_and(|first| row.replayed_order().is_none_or(|order| order > first))
         };
         let mut next = job.clone();

@@ -35,6 +35,12 @@ pub struct Journal {
     /// How many are other failures, which simply run again.
     #[serde(skip_serializing_if = "is_default")]
     pub lapsed_failures: u32,
+    /// How many are the placeholders of steps that a repair has discarded.
+    #[serde(skip_serializing_if = "is_default")]
+    pub discarded: u32,
+    /// Whether a repair has changed any.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_repaired: bool,
     /// Their size, and that of the input.
     pub bytes: u64,
     /// The size of the outcomes of its calls, which is not part of `bytes`.
@@ -52,7 +58,7 @@ pub struct Journal {
     /// How many of the first steps are in the job's index.
     #[serde(skip_serializing_if = "is_default")]
     pub indexed: u32,
-    /// How often the steps have been discarded.
+    /// How often all steps have got new idempotency keys, because they were discarded or the payload was corrected.
     #[serde(skip_serializing_if = "is_default")]
     pub resets: u32,
     /// The workflow that stored the first step, or `None` if a task did.
@@ -127,6 +133,7 @@ impl Journal {
     /// of the job.
     fn count_of(&mut self, step: &StepRow) -> Option<&mut u32> {
         match step.kind {
+            _ if step.is_discarded => Some(&mut self.discarded),
             StepKind::Call => Some(&mut self.calls),
             StepKind::Signal => Some(&mut self.signals),
             _ if !step.is_failure() => None,
@@ -253,6 +260,18 @@ pub struct StepRow {
     /// Whether it is a pending signal that a worker's schema has refused.
     #[serde(skip_serializing_if = "is_default")]
     pub is_refused: bool,
+    /// The greatest `order` that the handler had received when it called the step, if its worker said so.
+    #[serde(skip_serializing_if = "is_default")]
+    pub started_after: Option<u32>,
+    /// Whether it is only the placeholder of a step that a repair has discarded.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_discarded: bool,
+    /// How often a repair has discarded it after it had completed. Its idempotency key depends on that.
+    #[serde(skip_serializing_if = "is_default")]
+    pub key_generation: u32,
+    /// Whether it is a call that was kept when its job's payload was corrected.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_old_input: bool,
     /// The progress of a call.
     #[serde(skip_serializing_if = "is_default")]
     pub call: Option<Box<CallProgress>>,
@@ -276,7 +295,7 @@ impl StepRow {
     /// Returns whether it is a run whose last try failed. It then has an error in the place of a result.
     #[must_use]
     pub fn is_failure(&self) -> bool {
-        self.kind == StepKind::Run && self.state != StepState::Completed
+        self.kind == StepKind::Run && self.state != StepState::Completed && !self.is_discarded
     }
 
     /// Returns the size with which it counts towards limits and quotas.

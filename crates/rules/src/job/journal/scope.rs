@@ -1,4 +1,5 @@
-//! The scope from which workers derive the idempotency keys of a job's steps. Only discarding the steps changes it.
+//! The scope from which workers derive the idempotency keys of a job's steps. Only discarding all steps or correcting the
+//! payload changes it.
 //!
 //! It names the job's first queue, because an ID is unique only there. That of a job from version 0.4 does not. A position
 //! in the queue's row tells the two apart, so a job stores nothing for its scope until it is copied.
@@ -11,6 +12,12 @@ use crate::state::Core;
 impl Job {
     pub(in crate::job) fn is_scoped_by_queue(&self) -> bool {
         self.queue.scoped_from.is_some_and(|first| first <= self.delivery.entered)
+    }
+
+    /// Gives every step that has yet to run a new key.
+    pub(super) fn renew_scope(&mut self) {
+        let journal = self.journal_mut();
+        journal.resets = journal.resets.saturating_add(1);
     }
 }
 

@@ -73,6 +73,8 @@ pub struct NewStep {
     pub action: StepAction,
     /// The position at which the handler received the outcome, or 0 if it has not.
     pub order: Option<u32>,
+    /// See [`StepRow::started_after`]. Default: the outcome before its own.
+    pub started_after: Option<u32>,
     /// JSON that only workers interpret.
     pub replay: Option<Arc<str>>,
     /// See [`JobTarget::outage`].
@@ -255,7 +257,7 @@ impl Transaction<'_> {
         let signal =
             steps.iter().find(|step| new.kind == StepKind::Wait && step.row.is_next_signal(&new.name));
         let signal = signal.filter(|_| !planted!(EarlySignalMissed)).cloned();
-        if let Some(old) = stored {
+        if let Some(old) = stored.filter(|step| !step.row.is_discarded) {
             let step =
                 StepView { number: old.number, row: row.into(), result: new.result.clone(), long_replay };
             return match new.kind {
@@ -269,7 +271,7 @@ impl Transaction<'_> {
         }
         self.extend_index(&mut next)?;
         next.note_new_step();
-        let appended = self.append(&mut next, row, new.result.clone(), long_replay);
+        let appended = self.add_step(&mut next, stored, row, new.result.clone(), long_replay);
         let mut step = StepView { result: None, long_replay: None, ..appended };
         if let Some(signal) = signal {
             self.deliver(&place, signal, &mut step);
@@ -292,6 +294,9 @@ impl Transaction<'_> {
             started_at: self.now,
             result_bytes: new.result.as_deref().map_or(0, str::len) as u32,
             tries_refunded: stored.map_or(0, |step| step.row.tries_refunded),
+            key_generation: stored.map_or(0, |step| step.row.key_generation),
+            // The number of a step that takes another's place says nothing about its start.
+            started_after: new.started_after.or_else(|| stored.and(new.order?.checked_sub(1))),
             ..StepRow::default()
         };
         if new.kind == StepKind::Run {

@@ -36,6 +36,8 @@
 //! | `chore` | time, call or wait list | count of 1, or child | background work on calls, under [`QueueNumber::NONE`] |
 //! | `waiting` | none | count | the queue's jobs that are suspended for a signal or a call |
 //! | `workflow` | version, name | count | the queue's ready jobs that this version of a workflow has started |
+//! | `position` | version, name, number of steps, awaited step, order | reference | the queued jobs of workflows |
+//! | `position_count` | version, name | count | the same jobs |
 //! | `rate` | group, or none | count | the starts in the window of a rate limit |
 //! | `starts`, `group_starts` | time, group | count | the same starts, by time |
 //! | `parked` | group, lane | count of 1 | lanes that a rate limit keeps out of the ready index |

@@ -11,7 +11,7 @@ use crate::job::declaration::{Declaration, Pass, QueueOptions, SettingSet};
 use crate::job::model::settings::SparseSettings;
 use crate::job::{
     Aside, BatchPlace, Breakers, Caller, CircuitBreaker, CountedStart, Dedup, FlowPlace, JobGroup, JobId,
-    JobIdentity, JobSettings, Journal, Policy, RateLimit, Resumption, SentAs, Span, Stream,
+    JobIdentity, JobSettings, Journal, Policy, RateLimit, Repair, Resumption, SentAs, Span, Stream,
 };
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
@@ -269,6 +269,9 @@ pub struct JobRow {
     /// See [`crate::job::NewJob::send_id`].
     #[serde(skip_serializing_if = "is_default")]
     pub send_id: Option<JobId>,
+    /// Its last repairs, oldest first.
+    #[serde(skip_serializing_if = "is_default")]
+    pub repairs: Option<Box<[Repair]>>,
 }
 
 impl JobRow {
@@ -284,7 +287,8 @@ impl JobRow {
         let texts = [&self.key, &self.output_error, &self.task, &self.throttled_task, &self.trace_context];
         let texts = texts.into_iter().flatten();
         let caller = self.caller.iter().flat_map(|caller| [&caller.queue, &caller.name]);
-        texts.chain(caller).map(|text| text.len() as u64).sum()
+        let repairs = self.repairs.iter().flatten().filter_map(|repair| repair.from_step.as_ref());
+        texts.chain(caller).chain(repairs).map(|text| text.len() as u64).sum()
     }
 
     /// Returns its place in a batch. A dead letter only keeps the place for a redrive.

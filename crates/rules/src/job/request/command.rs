@@ -10,8 +10,8 @@ use crate::id::{LeaseGeneration, MessageId, Sequence};
 use crate::job::worker::Worker;
 use crate::job::{
     AddMembers, ChildQuery, CircuitBreaker, Declare, ExternalBatch, FollowedJob, JobEdit, JobGroup, JobId,
-    JobOptions, JobState, LimitSettings, NewBatch, NewCall, NewReport, NewSchedule, NewSignal, NewStep,
-    OnParentFailure, Policy, RateLimit, Search, SettingSet, Span, WorkflowVersions,
+    JobOptions, JobState, LimitSettings, NewBatch, NewCall, NewRepair, NewReport, NewSchedule, NewSignal,
+    NewStep, OnParentFailure, Policy, RateLimit, Search, SettingSet, Span, WorkflowVersions,
 };
 use crate::time::Timestamp;
 
@@ -102,8 +102,12 @@ pub enum JobCommand {
     Redrive(Box<str>, Redrive),
     /// Lists a job's parents or children, or a page of them with their outputs.
     Related { queue: Box<str>, job: JobId, relation: Relation, page: Option<OutputPage> },
+    /// Retries a failed or cancelled job from a step, or with a new payload.
+    Repair(Box<str>, Box<NewRepair>),
     /// Stores the progress, log lines and chunks of a job's latest attempt.
     Report(Box<str>, Box<NewReport>),
+    /// Samples up to `size` queued jobs of workflows, in these queues or else in all.
+    SampleWaiting { queues: Vec<Box<str>>, size: usize },
     /// Reads up to `limit` samples of any queue or group between two inclusive times, newest first.
     Samples { queue: Box<str>, from: Timestamp, to: Timestamp, limit: usize },
     /// Reads a page of the jobs of one queue or all, in any order.
@@ -350,6 +354,8 @@ pub struct Fetch {
     pub ignores_cancellations: bool,
     /// Whether the worker replays failed steps. If not, it gets no job that depends on one. Default: `false`.
     pub replays_failures: bool,
+    /// Whether the worker can continue a journal that a repair has changed. If not, it gets no such job. Default: `false`.
+    pub replays_repairs: bool,
     /// Whether a fetch that a rate limit leaves empty returns [`crate::job::JobOutcome::Limited`]. Default: `false`.
     pub reports_limit: bool,
     /// The workflows that the worker runs. It gets no job that another workflow or a higher version has started.
@@ -373,6 +379,7 @@ impl Default for Fetch {
             worker: None,
             ignores_cancellations: false,
             replays_failures: false,
+            replays_repairs: false,
             reports_limit: false,
             workflows: WorkflowVersions::default(),
         }

@@ -10,8 +10,8 @@ use crate::id::Sequence;
 use crate::job::statistics::Sample;
 use crate::job::{
     BreakerView, ChildPage, Declared, GroupCounts, JobBatchView, JobId, JobNews, JobQueueRow, JobReport,
-    JobRow, JobState, LimitSettings, LimitView, MemberCounts, Members, Policy, RateLimit, ScheduleRow,
-    Searched, Signalled, Span, StepPage, StepStored,
+    JobRow, JobState, LimitSettings, LimitView, MemberCounts, Members, Policy, RateLimit, Repaired,
+    ScheduleRow, Searched, Signalled, Span, StepPage, StepStored, WaitingJobs,
 };
 use crate::queue::{DeliveryRow, LeaseRef, MessageContent, QueueView};
 use crate::time::Timestamp;
@@ -61,6 +61,8 @@ pub enum JobOutcome {
     Redriven(Vec<Redriven>),
     /// The jobs that a failure has affected, and those among them that used no retry because a breaker is open.
     Refunded(Vec<JobId>, Vec<JobId>),
+    /// The result of a repair.
+    Repaired(Repaired),
     /// Samples, newest first.
     Samples(Vec<Arc<Sample>>),
     /// Schedules, sorted by queue and key.
@@ -77,6 +79,8 @@ pub enum JobOutcome {
     StepsStored(Vec<StepStored>),
     /// As [`Self::Affected`], for a report of a job whose stream takes no more chunks.
     StreamFull(Vec<JobId>),
+    /// A sample of waiting jobs for each version of each workflow that has any.
+    Waiting(Vec<WaitingJobs>),
     /// The longest wait of each group, if it is known.
     Waits(Vec<Option<Duration>>),
 }
@@ -326,7 +330,7 @@ pub enum JobWhy {
     WorkerMissing(Box<str>, Timestamp, u64),
     /// This many workers are connected, and all their slots, of which there are this many, are busy.
     WorkersBusy(u64, u64),
-    /// This job has a failed step or a call, which the last worker that asked cannot replay.
+    /// This job has a failed step, a call or a repair, which the last worker that asked cannot replay.
     WorkersOutdated(JobId),
     /// As [`Self::WorkersBusy`], and in the worker with this name the handler of this job has outlived its lease.
     WorkersStuck(u64, u64, Box<str>, JobId),

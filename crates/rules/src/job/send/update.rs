@@ -97,15 +97,25 @@ impl Transaction<'_> {
             self.start(&mut next, update.start.map_or(job.row.start_at, |start| self.start_time(start)));
         }
         if let Some(data) = &update.data {
-            self.erase_input(&mut next);
-            let sequence = self.allocate_sequence();
-            next.edit().delivery = sequence;
-            next.delivery.sequence = sequence;
-            next.delivery.message = sequence;
-            let payload = self.new_message(&mut next, data.as_deref());
-            self.writes.messages.insert(sequence, payload);
-            self.copy_history(job, &mut next)?;
+            self.replace_payload(job, &mut next, data.as_deref())?;
         }
         self.replace(job, &next)
+    }
+
+    /// Gives the next state of a queued job a new message. The caller saves it.
+    pub(in crate::job) fn replace_payload(
+        &mut self,
+        job: &Job,
+        next: &mut Job,
+        data: Option<&str>,
+    ) -> RuleResult<()> {
+        self.erase_input(next);
+        let sequence = self.allocate_sequence();
+        next.edit().delivery = sequence;
+        next.delivery.sequence = sequence;
+        next.delivery.message = sequence;
+        let payload = self.new_message(next, data);
+        self.writes.messages.insert(sequence, payload);
+        self.copy_history(job, next)
     }
 }

@@ -77,6 +77,7 @@ impl Job {
         entries.extend(self.dedup_entry().map(|key| (key, Some(RefusalReason::DuplicateKey))));
         entries.extend(self.debounce_entry().map(|key| (key, None)));
         entries.extend(self.unblocked_entry().map(|key| (key, None)));
+        entries.extend(self.position_entry().map(|key| (key, None)));
         entries.extend(self.waiter_entry().map(|key| (key, None)));
         entries.extend(self.throttle_entry().map(|key| (key, Some(RefusalReason::Throttled))));
         entries.extend(
@@ -139,17 +140,18 @@ impl Transaction<'_> {
         let before = old.map(Job::entries).unwrap_or_default();
         let after = new.map(Job::entries).unwrap_or_default();
         let added = after.iter().filter(|entry| !before.contains(entry));
-        // All six are attempted before any miss is returned, so that one read serves them.
+        // All of these are attempted before any miss is returned, so that one read serves them.
         let conflicts = self.each(added, |transaction, entry| transaction.conflict(job, entry));
         let waiter = new.map_or(Ok(None), |new| self.earlier_waiter(old, new));
         let counts = self.read_counts([old, new], Job::counted_in);
         let workflow_counts = self.read_counts([old, new], Job::workflow_count);
+        let position_counts = self.read_counts([old, new], Job::position_count);
         let groups = self.recount_groups(&job.queue, old, new);
         let lanes = self.touched_lanes(old, new);
         if let Some(conflict) = conflicts?.into_iter().flatten().next().or(waiter?) {
             return Ok(Some(conflict));
         }
-        let counts = [counts?, workflow_counts?];
+        let counts = [counts?, workflow_counts?, position_counts?];
         let groups = groups?;
         let lanes = lanes?;
         groups.into_iter().for_each(|(key, value)| self.put(key, value));

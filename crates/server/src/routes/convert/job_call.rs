@@ -24,6 +24,7 @@ pub(crate) fn new_call(id: JobId, body: &Parsed<'_>) -> Result<NewCall, ApiError
         timeout: span(body.get("timeout")),
         detached: body.get("detached").flag(),
         replay: json(body.get("replay")),
+        started_after: body.get("started_after").number(),
         workflow: super::job_step::read_workflow(body.get("workflow")),
     })
 }

@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
-use millpond_api::job::step::{VERSION_HEADER, VERSION_WITH_FAILURES};
-use millpond_api::response::{JobStep, JobStepList, JobStepResult, JobWait, JobWorkflow, Json};
+use millpond_api::job::step::{VERSION_HEADER, VERSION_WITH_FAILURES, VERSION_WITH_REPAIRS};
+use millpond_api::response::{
+    JobKeyGeneration, JobStep, JobStepList, JobStepResult, JobWait, JobWorkflow, Json,
+};
 use millpond_api::shape::Parsed;
 use millpond_api::words::StepOutcome;
 use millpond_rules::id::LeaseGeneration;
 use millpond_rules::job::{
-    AfterFailure, JobId, NewSignal, NewStep, StepAction, StepPage, StepStored, StepView, Suspension, Workflow,
+    AfterFailure, Fetch, JobId, NewSignal, NewStep, StepAction, StepPage, StepStored, StepView, Suspension,
+    Workflow,
 };
 
 use super::job_call;
@@ -22,10 +25,11 @@ pub(super) fn json(value: &Parsed<'_>) -> Option<Arc<str>> {
     (*value != Parsed::Absent).then(|| value.text().unwrap_or("null").into())
 }
 
-/// Returns whether a request comes from a worker that replays failed steps.
-pub(crate) fn replays_failures(headers: &HeaderMap) -> bool {
+/// Tells a fetch which steps the worker that sent a request can replay.
+pub(crate) fn set_steps_version(fetch: &mut Fetch, headers: &HeaderMap) {
     let version = headers.get(VERSION_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
-    version >= Some(VERSION_WITH_FAILURES)
+    fetch.replays_failures = version >= Some(VERSION_WITH_FAILURES);
+    fetch.replays_repairs = version >= Some(VERSION_WITH_REPAIRS);
 }
 
 /// Refuses the fields of a step that contradict each other.
@@ -106,6 +110,7 @@ pub(crate) fn new_step(body: &Parsed<'_>) -> Result<NewStep, ApiError> {
         duration: span(body.get("duration")),
         action: action(body),
         order: body.get("order").number(),
+        started_after: body.get("started_after").number(),
         replay: json(body.get("replay")),
         outage: body.get("outage").boolean(),
         workflow: read_workflow(body.get("workflow")),
@@ -145,6 +150,7 @@ fn step(StepView { number, row, result, long_replay }: &StepView) -> JobStep {
         deadline: row.deadline.map(time),
         superseded: row.superseded.then_some(true),
         order: row.order,
+        started_after: row.started_after,
         replay: row.short_replay.as_deref().or(long_replay.as_deref()).map(Json::new),
         error: result.as_deref().filter(|_| row.is_failure()).map(Json::new),
         tries: Some(row.tries).filter(|tries| *tries > 0),
@@ -155,13 +161,23 @@ fn step(StepView { number, row, result, long_replay }: &StepView) -> JobStep {
         call: row.call.as_deref().map(job_call::progress),
         optional: row.is_optional.then_some(true),
         refused: row.is_refused.then_some(true),
+        input_changed: row.has_old_input.then_some(true),
     }
 }
 
 pub(crate) fn list(page: &StepPage) -> JobStepList {
     let next_page_token = page.next.map(|number| number.to_string()).unwrap_or_default();
+    let rekeyed = page.steps.iter().map(|step| &step.row).filter(|row| row.key_generation > 0);
+    let generations: Vec<_> = rekeyed
+        .map(|row| JobKeyGeneration {
+            name: row.name.to_string(),
+            occurrence: row.occurrence,
+            generation: row.key_generation,
+        })
+        .collect();
     JobStepList {
-        steps: page.steps.iter().map(step).collect(),
+        steps: page.steps.iter().filter(|step| !step.row.is_discarded).map(step).collect(),
+        key_generations: Some(generations).filter(|list| !list.is_empty()),
         next_page_token,
         input: page.input.as_deref().map(Json::new),
         source_input: page.source_input.as_deref().map(Json::new),

@@ -180,7 +180,7 @@ fn detailed_job_why(view: &JobQueueView) -> Why {
         Some(JobWhy::WorkersOutdated(id)) => because(
             "workers_outdated",
             format!(
-                "{ready} ready, but job {id} has a call or failed step that the last worker cannot replay"
+                "{ready} ready, but job {id} has a call, a failed step or a repair that the last worker cannot replay"
             ),
         ),
         Some(JobWhy::WorkflowOutdated(id, workflow)) => because(

@@ -9,6 +9,7 @@ pub(crate) mod follow;
 pub(crate) mod groups;
 pub(crate) mod limits;
 pub(crate) mod queues;
+pub(crate) mod repairs;
 pub(crate) mod schedules;
 pub(crate) mod search;
 pub(crate) mod send;

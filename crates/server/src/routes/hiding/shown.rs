@@ -45,6 +45,7 @@ const FIELDS: &[(&str, &str)] = &[
     ),
     ("JobQueueStatus", "active_keys"),
     ("JobRateLimit", "per"),
+    ("JobRepair", "from_step"),
     (
         "JobSchedule",
         "annotations dead_letter debounce_delay debounce_delay_max dedup_key dedup_window delay \
@@ -53,6 +54,7 @@ const FIELDS: &[(&str, &str)] = &[
     ),
     ("JobStepList", "linger"),
     ("JobSubscription", "event"),
+    ("JobWaiting", "step"),
     ("Limit", "per queues"),
     ("Message", "dead_letter_queue size_bytes"),
     ("MessageLocation", "path"),

@@ -12,7 +12,8 @@ use super::{DELETE, GET, Handler, Operation, PATCH, POST};
 use crate::operation::Mount::Environment;
 use crate::operation::Permission::{self, Combines, Consumes, Deploys, Downloads, Manages, Reads, Sends};
 use crate::routes::handlers::jobs::{
-    batches, calls, combine, flows, follow, groups, queues, schedules, search, send, steps, work, workers,
+    batches, calls, combine, flows, follow, groups, queues, repairs, schedules, search, send, steps, work,
+    workers,
 };
 use crate::routes::handlers::statistics;
 
@@ -235,6 +236,19 @@ fn stepping() -> Vec<Operation> {
             .optional_body("JobWakeInput")
             .returns("JobStepList")
             .codes(&[JobNotFound]),
+        on_queue("jobQueues/{job_queue}/jobs/{job}:repair", "repair_job", Manages, handler!(repairs::repair))
+            .named(JOBS, "jobs.repair", "Retry a failed or cancelled job from a step, or with a new payload")
+            .description("It discards that step, and whatever started after its outcome was received.")
+            .body("JobRepairInput")
+            .returns("JobRepaired")
+            .codes(&[ByteLimit, InvalidState, JobConflict, JobNotFound, StorageFull]),
+        on_queue("jobs:sampleWaiting", "sample_waiting_jobs", Reads, handler!(repairs::sample_waiting))
+            .named(JOBS, "jobs.sampleWaiting", "Sample the queued jobs of workflows")
+            .description(
+                "Workflows, versions, positions and awaited steps take turns, each with its oldest jobs.",
+            )
+            .optional_body("JobSampleWaitingInput")
+            .returns("JobWaitingSample"),
     ]
 }
 

@@ -43,7 +43,7 @@ impl Operation {
         self.header(
             "Millpond-Steps",
             json!({ "type": "string" }),
-            "`2` if the worker replays failed steps. Other workers get no job that depends on one.",
+            "`2` if the worker replays failed steps, and `3` if it also continues repaired jobs. Other workers get no such job.",
         )
     }
 

@@ -68,6 +68,7 @@ pub(super) const DESTRUCTIVE: &[Call] = &[
     named("jobQueues.resumeSchedule", "key", ""),
     named("jobQueues.unsubscribe", "event", ""),
     named("jobQueues.delete", "", "allow_missing force"),
+    named("jobs.repair", "from_step from_step_number", "data discard validate_only"),
     named("jobs.wake", "name linger", ""),
     named("limits.delete", "", ""),
     named("messages.delete", "", ""),
@@ -90,7 +91,7 @@ pub(super) const DESTRUCTIVE: &[Call] = &[
 
 pub(super) const OTHERS: &[&str] = &[
     // Reads.
-    "jobQueues.find jobs.find jobs.follow queues.peek groups.peek topics.peek workers.watch",
+    "jobQueues.find jobs.find jobs.follow jobs.sampleWaiting queues.peek groups.peek topics.peek workers.watch",
     // Creations.
     "backups.create deployments.create environments.create groups.create jobBatches.create jobQueues.create",
     "keys.create keys.import queues.create subscriptions.create topics.create triggers.create cache.set",

@@ -7,6 +7,8 @@ mod failures;
 mod limits;
 mod named_steps;
 mod refused_signals;
+mod repairs;
+mod samples;
 mod versions;
 mod warnings;
 

@@ -25,14 +25,14 @@ pub(super) const ON_QUEUES: &[(&str, &str)] = &[
         "worker viewer operator",
         "deadLetters.list demand.get failures.list features.list jobBatches.list jobFlows.list
          jobQueues.blockedKeys jobQueues.find jobQueues.groups jobQueues.list jobSchedules.list
-         jobs.callChildren jobs.children jobs.parents limits.list messages.data messages.get messages.locate
+         jobs.callChildren jobs.children jobs.parents jobs.sampleWaiting limits.list messages.data messages.get messages.locate
          messages.why metrics overview.get queues.list queues.peek queues.statistics queues.why
          workers.list",
     ),
     (
         "worker operator",
         "jobBatches.retry jobQueues.hold jobQueues.pauseSchedule jobQueues.resume jobQueues.resumeSchedule
-         jobQueues.retry jobs.cancel jobs.retry jobs.wake limits.hold",
+         jobQueues.retry jobs.cancel jobs.repair jobs.retry jobs.wake limits.hold",
     ),
     (
         "operator",

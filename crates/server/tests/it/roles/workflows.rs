@@ -29,3 +29,31 @@ async fn a_viewer_cannot_name_steps_and_a_limited_worker_learns_nothing_of_anoth
     assert_denied(&scene.post_as(&operator, "jobQueues/alien:retry", retry.clone()).await);
     assert_eq!(scene.post_as(&operator, "jobQueues/own:retry", retry).await.ok()["ids"], json!([ID]));
 }
+
+#[tokio::test]
+async fn only_a_sender_of_jobs_corrects_a_payload_and_a_sample_stays_within_the_keys_queues() {
+    let scene = Scene::start().await;
+    for queue in ["own", "alien"] {
+        scene.post(&format!("jobQueues/{queue}:send"), json!({ "jobs": [{ "id": ID }] })).await;
+        let job = scene.post(&format!("jobQueues/{queue}:fetch"), json!({})).await["jobs"][0].take();
+        let workflow = json!({ "name": queue, "version": 1 });
+        let step = json!({ "id": ID, "lease_generation": job["lease_generation"], "name": "pay", "workflow": workflow });
+        scene.post(&format!("jobQueues/{queue}:step"), json!({ "steps": [step] })).await;
+        scene.post(&format!("jobQueues/{queue}:release"), json!({ "jobs": [{ "id": ID }] })).await;
+    }
+    let viewer = scene.limited("viewer").await;
+    let sample = scene.post_as(&viewer, "jobs:sampleWaiting", json!({})).await.ok();
+    assert_eq!(sample["workflows"].as_array().map(Vec::len), Some(1));
+    assert_eq!(sample["jobs"][0]["queue"], "own");
+    assert_denied(&scene.post_as(&viewer, "jobs:sampleWaiting", json!({ "queues": ["alien"] })).await);
+
+    let operator = scene.limited("operator").await;
+    let repair = |queue| format!("jobQueues/{queue}/jobs/{ID}:repair");
+    scene.post("jobQueues/own:cancel", json!({ "jobs": [{ "id": ID }] })).await;
+    assert_denied(&scene.post_as(&viewer, &repair("own"), json!({ "from_step": "pay" })).await);
+    assert_denied(&scene.post_as(&operator, &repair("alien"), json!({ "from_step": "pay" })).await);
+    assert_denied(&scene.post_as(&operator, &repair("own"), json!({ "data": 1 })).await);
+    scene.post_as(&operator, &repair("own"), json!({ "from_step": "pay" })).await.ok();
+    scene.post("jobQueues/own:cancel", json!({ "jobs": [{ "id": ID }] })).await;
+    scene.post_as(&scene.limited("worker").await, &repair("own"), json!({ "data": 1 })).await.ok();
+}

@@ -79,7 +79,7 @@ fn plan(job: &Job) -> Vec<NewCall> {
             detached: random.chance(150),
             // The longer ones have an entry of their own.
             replay: (total > 1).then(|| "1".repeat(50 * total as usize).into()),
-            workflow: None,
+            ..NewCall::default()
         }
     };
     NAMES[..count].iter().map(draw).collect()

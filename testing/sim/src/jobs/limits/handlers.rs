@@ -129,10 +129,7 @@ impl World {
             total: 1,
             offset: 0,
             jobs: vec![(FAIR.into(), self.draw_job(FAIR))],
-            timeout: None,
-            detached: false,
-            replay: None,
-            workflow: None,
+            ..NewCall::default()
         };
         let outcome = self.call(JobCommand::Call((*job.queue).into(), call.into()))?;
         if matches!(outcome, None | Some(JobOutcome::Called(StepStored::Refused(_)))) {

@@ -45,6 +45,8 @@ pub struct NewCall {
     pub replay: Option<Arc<str>>,
     /// See [`crate::job::NewStep::workflow`].
     pub workflow: Option<Workflow>,
+    /// See [`StepRow::started_after`].
+    pub started_after: Option<u32>,
 }
 
 /// A value, or the reason why the call can never be made.
@@ -178,6 +180,7 @@ impl Transaction<'_> {
             name: new.name.clone(),
             occurrence: new.occurrence,
             order: Some(0),
+            started_after: new.started_after,
             started_at: self.now,
             deadline: call.deadline,
             call: Some(Box::new(call.progress.clone())),
@@ -188,7 +191,7 @@ impl Transaction<'_> {
             return Ok(Err(reason));
         }
         let mut next = parent.clone();
-        let step = if let Some(old) = old {
+        let step = if let Some(old) = old.filter(|step| !step.row.is_discarded) {
             let step = StepView { row: row.into(), long_replay, ..old.clone() };
             self.rewrite(&mut next, &old.row, &step);
             next.end_departure();
@@ -197,7 +200,7 @@ impl Transaction<'_> {
             self.extend_index(&mut next)?;
             next.join_workflow(new.workflow.as_ref());
             next.note_new_step();
-            self.append(&mut next, row, None, long_replay)
+            self.add_step(&mut next, old, row, None, long_replay)
         };
         call.number = step.number;
         self.writes.calls.insert(call.progress.id, Arc::new(call));

@@ -35,7 +35,7 @@ pub(crate) async fn fetch(
     let body = request::FETCH.parse(&body)?;
     let mut fetch = job_input::fetch(&body)?;
     fetch.max_jobs = jobs_allowed(fetch.max_jobs);
-    fetch.replays_failures = job_step::replays_failures(&parts.headers);
+    job_step::set_steps_version(&mut fetch, &parts.headers);
     let (wait, metadata, mut shutdown) = (fetch.wait.duration(), fetch.outputs, app.shutdown.clone());
     let (completed, answer) = if let Some(settle) = job_input::completions(&body, &fetch)? {
         let (settle, fetch) =

@@ -26,9 +26,8 @@ pub(crate) async fn watch(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let mut watch = convert::worker::watch(&request::WATCH.parse(&body)?)?;
-    let replays_failures = convert::job_step::replays_failures(&parts.headers);
     for queue in &mut watch.queues {
-        queue.fetch.replays_failures = replays_failures;
+        convert::job_step::set_steps_version(&mut queue.fetch, &parts.headers);
     }
     let (wait, mut shutdown) = (watch.wait.duration(), app.shutdown.clone());
     Phases::may_wait(wait);

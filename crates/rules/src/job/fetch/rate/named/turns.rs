@@ -39,7 +39,7 @@ impl Claimant {
             .hash(&mut hasher);
         (&fetch.ignore_groups, fetch.group_limit.as_ref().map(|limit| (limit.default, &limit.tiers)))
             .hash(&mut hasher);
-        fetch.workflows.hash(&mut hasher);
+        (&fetch.workflows, fetch.replays_repairs).hash(&mut hasher);
         Self { queue, filters: hasher.finish() }
     }
 }

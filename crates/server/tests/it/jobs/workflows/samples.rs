@@ -1,0 +1,70 @@
+//! Samples of the waiting jobs of workflows.
+
+use serde_json::{Value, json};
+
+use super::{checkout, success};
+use crate::jobs::calls::with;
+use crate::jobs::steps::pick;
+use crate::jobs::{Jobs, assert_refused, field};
+
+impl Jobs {
+    /// Returns the ID of a job of this version that waits for a signal after some steps.
+    async fn waiting_job(&self, version: u32, steps: u32, name: &str) -> Value {
+        let job = self.started_job().await;
+        let of_version = |step| with(step, "workflow", checkout(version));
+        for order in 1..=steps {
+            self.store_step(&job, of_version(success(&format!("step {order}"), order))).await;
+        }
+        self.suspend(&job, of_version(json!({ "kind": "wait", "name": name, "order": 0 }))).await;
+        job["id"].clone()
+    }
+
+    async fn sample(&self, body: Value) -> Value {
+        self.server.post("/v1/jobs:sampleWaiting", body).await.ok()
+    }
+}
+
+#[tokio::test]
+async fn versions_positions_and_awaited_steps_take_turns() {
+    let jobs = Jobs::with(json!({})).await;
+    let mut common = Vec::new();
+    for _ in 0..12 {
+        common.push(jobs.waiting_job(1, 0, "approval").await);
+    }
+    let other_step = jobs.waiting_job(1, 0, "review").await;
+    let other_position = jobs.waiting_job(1, 2, "approval").await;
+    let other_version = jobs.waiting_job(2, 0, "approval").await;
+    let jobs = jobs.restart(1).await;
+
+    let sample = jobs.sample(json!({ "size": 5 })).await;
+    let expected = json!([common[0], other_position, other_step, common[1], other_version]);
+    assert_eq!(field(&sample["jobs"], "id"), expected);
+    assert_eq!(pick(&sample["jobs"][2], "queue workflow step"), json!(["q", checkout(1), "review"]));
+    assert_eq!(field(&sample["workflows"], "waiting_count"), json!([14, 1]));
+    assert_eq!(field(&sample["workflows"], "sampled_count"), json!([4, 1]));
+    let small = jobs.sample(json!({ "size": 1 })).await;
+    assert_eq!(field(&small["jobs"], "id"), json!([other_position]));
+    assert_eq!(pick(&small, "position_count sampled_position_count"), json!([3, 1]));
+    assert_eq!(jobs.sample(json!({})).await["jobs"].as_array().map(Vec::len), Some(15));
+}
+
+#[tokio::test]
+async fn only_the_queued_jobs_of_workflows_in_the_named_queues_are_sampled() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.create("other", json!({})).await;
+    let task = jobs.started_job().await;
+    jobs.suspend(&task, json!({ "kind": "wait", "name": "approval" })).await;
+    let cancelled = jobs.waiting_job(1, 0, "approval").await;
+    assert!(jobs.settle("cancel", &cancelled).await);
+    let ready = jobs.waiting_job(1, 0, "approval").await;
+    jobs.signal(&ready, "yes").await.ok();
+    let sample = jobs.sample(json!({ "queues": ["q"] })).await;
+    assert_eq!(sample["jobs"], json!([{ "queue": "q", "id": ready, "workflow": checkout(1) }]));
+    assert_eq!(jobs.sample(json!({ "queues": ["other"] })).await["workflows"], json!([]));
+    jobs.fetch_version(1).await;
+    assert_eq!(jobs.sample(json!({})).await["workflows"], json!([]));
+
+    let refusal = async |body| jobs.server.post("/v1/jobs:sampleWaiting", body).await;
+    assert_refused(&refusal(json!({ "size": 1001 })).await, "size");
+    assert_eq!(refusal(json!({ "queues": ["missing"] })).await.json()["code"], "queue_not_found");
+}
