@@ -50,6 +50,7 @@ export interface components {
             lease_generation?: string;
             priority: number;
             queue: string;
+            repaired?: boolean;
             resumed?: boolean;
             retry_count: number;
             source?: components["schemas"]["JobSource"];
@@ -110,6 +111,8 @@ export interface components {
             queue: string;
             redriven_as?: components["schemas"]["JobName"];
             ref?: string;
+            repaired?: boolean;
+            repairs?: components["schemas"]["JobRepair"][];
             rerun_lost?: boolean;
             resumed?: boolean;
             retention: string;
@@ -579,6 +582,12 @@ export interface components {
             source_queue?: string;
             validate_only?: boolean | null;
         };
+        JobRepair: {
+            discarded_count: number;
+            from_step?: string;
+            input_changed: boolean;
+            time: string;
+        };
         JobSchedule: {
             annotations: {
                 [key: string]: string;
@@ -751,6 +760,7 @@ export interface components {
             end_time?: string;
             error?: unknown;
             final?: boolean;
+            input_changed?: boolean;
             kind: components["schemas"]["StepKind"];
             name: string;
             number: number;
@@ -763,6 +773,7 @@ export interface components {
             signal_number?: number;
             signal_time?: string;
             start_time: string;
+            started_after?: number;
             state: components["schemas"]["StepState"];
             superseded?: boolean;
             tries?: number;
@@ -1024,6 +1035,7 @@ export type JobQueueStatus = components['schemas']['JobQueueStatus'];
 export type JobQueueUpdateInput = components['schemas']['JobQueueUpdateInput'];
 export type JobRateLimit = components['schemas']['JobRateLimit'];
 export type JobRedriveInput = components['schemas']['JobRedriveInput'];
+export type JobRepair = components['schemas']['JobRepair'];
 export type JobSchedule = components['schemas']['JobSchedule'];
 export type JobScheduleInput = components['schemas']['JobScheduleInput'];
 export type JobSendInput = components['schemas']['JobSendInput'];
