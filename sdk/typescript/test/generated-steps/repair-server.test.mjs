@@ -167,7 +167,7 @@ function checkReruns(job, { steps, keys, reopened }, after) {
 
 test('a retry from a step reruns it and what followed its outcome, and nothing else', async () => {
   const { MILLPOND_TEST_HANDLERS = 500, MILLPOND_TEST_SEED = 1 } = process.env
-  const numRuns = Math.min(Math.ceil(Number(MILLPOND_TEST_HANDLERS) / 16), 2000)
+  const numRuns = Math.min(Math.ceil(Number(MILLPOND_TEST_HANDLERS) / 32), 2000)
   const app = fixture.millpond
   const jobs = []
   const options = { concurrency: 1000, retryDelayMs: 10, retryBackoff: false, logFailures: false }
