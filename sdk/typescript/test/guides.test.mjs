@@ -80,6 +80,7 @@ follow('retry-with-backoff')
 follow('report-progress')
 follow('run-a-flow')
 follow('run-a-batch')
+follow('change-a-workflow')
 follow('call-other-tasks')
 follow('serve-many-tenants')
 
