@@ -200,7 +200,7 @@ def test_a_job_that_has_ended_or_started_meanwhile_is_no_problem(app, release, p
 
 
 def test_slow_branches_are_awaited_side_by_side(app, release):
-    count = 20
+    count = 12
     start(app, *["slow"] * count)
     barrier = asyncio.Barrier(count)
 

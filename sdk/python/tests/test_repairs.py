@@ -234,7 +234,7 @@ def test_each_refusal_names_its_option_and_changes_nothing(app, proxy):
         ({"from_step": "a", "steps": ["a"]}, "steps", "none with from_step"),
         ({"from_step": "a", "discard_steps": True}, "discard_steps", "none with from_step"),
         ({"input": {"value": 2}}, "input", "prepare()"),
-        ({"input": other.prepare()}, "input", "the job's task, order"),
+        ({"input": other.prepare()}, "input.task", "the job's own task, order"),
         ({"input": raw.prepare(2)}, "input", "the queue raw"),
         ({"input": order.using(priority=1).prepare(2)}, "input", "the option priority"),
         ({"input": app.job_queue("default").prepare(2, delay=1)}, "input", "the option delay"),

@@ -12,7 +12,7 @@ from ._options import given
 from ._records import Wire
 from ._stores.steps import lacks_route
 
-_OPTIONS = {"data": "input", "from_step_number": "from_step"}
+_OPTIONS = {"data": "input", "data.task": "input.task", "from_step_number": "from_step"}
 """By the request's field, the option that has another name."""
 
 
