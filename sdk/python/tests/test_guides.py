@@ -31,6 +31,7 @@ PAGES = [
     "run-a-flow",
     "run-a-batch",
     "run-steps",
+    "change-a-workflow",
     "call-other-tasks",
     "serve-many-tenants",
     "run-jobs-in-order",
