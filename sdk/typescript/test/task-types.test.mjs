@@ -30,6 +30,11 @@ const SOURCE = `import { Millpond, type JobHandle } from 'millpond'
   count.job('id').retry({ fromStep: 'a', input: { n: 1 }, discard: ['b'] })
   // @ts-expect-error
   count.job('id').retry({ input: { n: '1' } })
+  // @ts-expect-error
+  count.job('id').retry({ input: { n: 1, units: 'm' } })
+  const mixed = [count.job('id')]
+  mixed.push(app.task('length', (text: string) => text.length).job('id'))
+  for (const handle of [count.job('id'), welcome.job('id')]) handle.retry({ discardSteps: true })
   const order = app.workflow('order', { schema, version: 2, errors: { Zod: z.ZodError } }, async ({ at }, job) => {
     const row = { at, id: 1n, tags: new Set([at]), url: new URL('a://b'), bytes: new Uint8Array(), save() {} }
     const restored = await job.step('a', async () => row, { retryDelayMs: 1 })

@@ -41,6 +41,12 @@ export interface JobCalls<Result> extends Pick<JobQueue, 'name' | 'sendSignal' |
   repairJob(id: string, options: RepairOptions): Promise<void>
 }
 
+/**
+ * `NoInfer`, for compilers before 5.4. `retry` has a type parameter because TypeScript ignores its constraint when it
+ * compares handles, so those of tasks with different inputs stay assignable to each other.
+ */
+type Uninferred<Type> = [Type][Type extends unknown ? 0 : never]
+
 /** The validators of a job's task. */
 interface Schemas {
   schema: StandardSchema | undefined
@@ -111,11 +117,11 @@ export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalS
     return (await this.#follow((id) => this.#queue.cancelJobs(id), isEmpty)).length > 0
   }
 
-  /**
-   * Runs the job once more if it has failed for good, and returns whether it had. With `fromStep` or `input`, it also
-   * resumes a cancelled job, and rejects instead of returning false.
-   */
-  async retry(options: RetryOptions & RepairOptions<Input> = {}): Promise<boolean> {
+  /** With `fromStep` or `input`, repairs a failed or cancelled job, and rejects instead of returning false. */
+  retry<Own extends Input = Input>(options: RetryOptions & RepairOptions<Uninferred<Own>>): Promise<boolean>
+  /** Runs the job once more if it has failed for good, and returns whether it had. */
+  retry(options?: RetryOptions): Promise<boolean>
+  async retry(options: RetryOptions & RepairOptions = {}): Promise<boolean> {
     refuseUnknown(options, [...RETRY_OPTIONS, ...REPAIR_OPTIONS])
     const { discardSteps, steps, ...repair } = options
     if (REPAIR_OPTIONS.every((name) => repair[name] === undefined))
