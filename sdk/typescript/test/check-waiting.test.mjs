@@ -1,9 +1,11 @@
 // `checkWaitingJobs` on a real server. check-timing.test.mjs has the departures that take a grace period.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { readdirSync } from 'node:fs'
 import { after, before, describe, test } from 'node:test'
 import { Millpond } from 'millpond'
+import { PgBoss } from 'millpond/pg-boss'
 import { z } from 'zod'
 
 import { codecOf } from './codec/support.mjs'
@@ -180,6 +182,24 @@ describe('checkWaitingJobs', { concurrency: true }, () => {
     assert.deepEqual(await stored(), before)
   })
 
+  test('the sends of millpond/pg-boss are dropped too, also with db', async (t) => {
+    const { name, check } = await leaveWaiting(t)
+    const boss = await new PgBoss({ url: server.url, apiKey: server.adminKey }).start()
+    t.after(() => boss.stop({ graceful: false }))
+    const queue = `${name}-mail`
+    await boss.createQueue(queue)
+    const db = { executeSql: () => assert.fail('it has reached the database') }
+    for (const options of [{}, { db }]) {
+      const handler = async (_, job) => {
+        await boss.send(queue, {}, options)
+        await boss.insert(queue, [{ data: {} }], options)
+        await payAndWait(_, job)
+      }
+      assert.deepEqual(messagesOf(await check((app) => app.workflow(name, handler))), [])
+    }
+    assert.deepEqual(await boss.fetch(queue), [])
+  })
+
   test("job.complete rejects, so that the application's transaction rolls back", async (t) => {
     const { name, check } = await leaveWaiting(t)
     const errors = []
@@ -200,6 +220,22 @@ describe('checkWaitingJobs', { concurrency: true }, () => {
       Promise.all([handles[0].cancel(), admin.jobQueue(name).deleteJobs(handles[1].id)])
     const { checked, problems } = await check(() => {}, { url: proxy.url })
     assert.deepEqual([checked, problems[0].jobs], [1, [handles[2].id]])
+  })
+
+  test('a job that a worker has started since it was sampled is no problem', async (t) => {
+    const { name, check, handles } = await leaveWaiting(t)
+    const resume = (_, job) => payAndWait(_, job).then(() => once(job.signal, 'abort'))
+    const isActive = async () => (await handles[0].get()).state === 'active'
+    const worker = client(t, { apiKey: server.adminKey })
+    const start = async () => {
+      await handles[0].sendSignal('shipped')
+      await worker.work({ tasks: [worker.workflow(name, resume)], handleSignals: false })
+      await eventually('it runs', isActive)
+    }
+    const proxy = await startProxy(t, server.url)
+    proxy.delay = ({ verbs }) => verbs.includes('sampleWaiting') && start()
+    const { checked, problems } = await check(() => {}, { url: proxy.url })
+    assert.deepEqual([checked, problems], [1, []])
   })
 
   test('it starts no server, and refuses bad options and an older server', async (t) => {

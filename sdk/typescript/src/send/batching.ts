@@ -8,6 +8,7 @@ import { encodeBody } from '../codec/bodies.js'
 import type { Codec } from '../codec/envelope.js'
 import { bodyOf, Coalescer, type Item, type Limits } from '../http/coalescer.js'
 import type { Connection } from '../http/connection.js'
+import { isReadOnly, record } from '../http/recording.js'
 import { tryTimeoutMs } from '../http/retry.js'
 import type { JobsAffected, JobsSent } from '../wire/generated.js'
 import type { JobInput, JobReference, SendOutcome } from '../wire/parts.js'
@@ -65,6 +66,8 @@ export class JobBatcher {
 
   /** Sends one job, with a generated `id` unless it has one. */
   async send(queue: string, job: JobInput, timeoutMs = this.#connection.requestTimeoutMs): Promise<SendOutcome> {
+    // A shared request is sent in the context of only one of its callers.
+    if (isReadOnly()) return record(queue, { id: job.id ?? undefined })
     return this.#sends.add(queue, newJob(job), timeoutMs)
   }
 
@@ -73,6 +76,7 @@ export class JobBatcher {
    * if a proxy refuses that. `timeoutMs` covers all of them.
    */
   async sendAll(queue: string, jobs: readonly JobInput[], timeoutMs = this.#connection.requestTimeoutMs) {
+    if (isReadOnly()) return Promise.all(jobs.map((job) => this.send(queue, job)))
     // Encoded first, so that data which is not JSON stores nothing, and encoding does not use up the timeout.
     const { codec } = this.#connection
     const encoded = codec ? await Promise.all(jobs.map((job) => encodedJob(codec, job))) : jobs.map(newJob)

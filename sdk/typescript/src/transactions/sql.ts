@@ -4,6 +4,7 @@
  */
 
 import type { Connection } from '../http/connection.js'
+import { isReadOnly } from '../http/recording.js'
 import type * as wire from '../wire/generated.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../wire/request-limits.js'
 import { DATABASE_ID, knownDatabases } from './database-id.js'
@@ -69,6 +70,8 @@ export interface SqlTarget {
  * results unless this is the server's database and holds this very queue, so no work is written where it is never read.
  */
 export async function callSql(db: SqlExecutor, target: SqlTarget, call: SqlCall, items: unknown[]): Promise<string[]> {
+  // During a check of waiting jobs, each call affects no job.
+  if (isReadOnly()) return items.map(() => 'false')
   const { connection, queue } = target
   const databases = knownDatabases(connection)
   if (!(await databases.refresh(queue))) return []

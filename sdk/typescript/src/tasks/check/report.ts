@@ -59,7 +59,9 @@ interface Sample {
   sampledPositionCount: number
 }
 
-type Verdict = Finding | 'sound' | 'ended'
+/** A job that a worker has started counts as sound. */
+type Passed = 'sound' | 'ended'
+type Verdict = Finding | Passed
 
 /** The kind of each cause, and what follows "31 jobs" in its message. */
 const CAUSES: Record<Finding['cause'], [CheckProblem['kind'], (step: string) => string]> = {
@@ -96,23 +98,25 @@ export async function checkWaitingJobs(registry: Registry, options: CheckOptions
 
 async function verdictOn(registry: Registry, address: JobAddress): Promise<Verdict> {
   try {
-    const job = await readUnfinished(registry, address)
-    if (!job) return 'ended'
+    const job = await readWaiting(registry, address)
+    if (typeof job === 'string') return job
     const finding = await findingOn(registry, job).catch(unreadable)
     if (!finding) return 'sound'
     // A job that has ended meanwhile can have lost its steps.
-    return (await readUnfinished(registry, address)) ? finding : 'ended'
+    const later = await readWaiting(registry, address)
+    return typeof later === 'string' ? later : finding
   } catch (error) {
     return unreadable(error)
   }
 }
 
-async function readUnfinished({ session }: Registry, { queue, id }: JobAddress): Promise<Job | undefined> {
+async function readWaiting({ session }: Registry, { queue, id }: JobAddress): Promise<Job | Passed> {
   try {
     const job = await call<Job>(session.connection, 'GET', jobPath(queue, id))
-    return ['created', 'retry', 'active'].includes(job.state) ? job : undefined
+    if (job.state === 'active') return 'sound'
+    return job.state === 'created' || job.state === 'retry' ? job : 'ended'
   } catch (error) {
-    if (hasCode(error, 'job_not_found') || isQueueGone(error)) return undefined
+    if (hasCode(error, 'job_not_found') || isQueueGone(error)) return 'ended'
     throw error
   }
 }
