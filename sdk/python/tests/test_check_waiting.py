@@ -82,7 +82,7 @@ def test_problems_are_grouped_by_workflow_kind_and_step(app, release):
         ("lower", "undeclared", None, 1),
         ("moved", "undeclared", None, 1),
         ("raising", "departure", "pay", 1),
-        ("twice", "refused", None, 1),
+        ("twice", "refused", "pay", 1),
         ("typed", "input", None, 1),
     ]
     message = 'checkout: 2 jobs stored "pay", which this code never asks for'
@@ -96,6 +96,18 @@ def test_problems_are_grouped_by_workflow_kind_and_step(app, release):
     assert [(handle.get(), handle.steps()) for handle in handles] == before
     assert found(asyncio.run(release.acheck_waiting_jobs(queues=["old"]))) == [("moved", "undeclared", None, 1)]
     assert release.check_waiting_jobs(sample=3).checked == 3
+
+
+def test_refusals_at_different_steps_are_separate_problems(app, release):
+    def store(name):
+        current_workflow().step(name, int)
+        current_workflow().receive_signal("go")
+
+    order = app.workflow(name="order")(store)
+    order.enqueue("pay"), order.enqueue("pack")
+    work(app)
+    release.workflow(name="order")(lambda name: [current_workflow().step(name, pytest.fail) for _ in range(2)])
+    assert found(release.check_waiting_jobs()) == [("order", "refused", "pack", 1), ("order", "refused", "pay", 1)]
 
 
 def test_stored_children_signals_and_results_are_compared(app, release):

@@ -159,7 +159,7 @@ class CheckProblem:
     queue: str
     kind: CheckKind
     step: str | None
-    """For a departure, the name of the step, sleep, wait or call."""
+    """For a departure or a refusal, the name of the step, sleep, wait or call."""
     count: int
     jobs: list[str]
     """Their IDs."""

@@ -18,7 +18,7 @@ from .upload import Upload
 
 
 def run_call(steps: Steps, lane: Lane, request: CallRequest) -> Operation[Any]:
-    fields = steps.gate.checked(f"call {request.name!r}:", request.checked_fields)
+    fields = steps.gate.checked(f"call {request.name!r}:", request.checked_fields, request.name)
     digests = digests_of(request.jobs)
     [call] = yield from steps.open(lane, "call", [request.name])
     try:
@@ -41,7 +41,7 @@ def run_call(steps: Steps, lane: Lane, request: CallRequest) -> Operation[Any]:
             outcome = yield from read_outcomes(steps, call.entry, request)
         yield from steps.deliver_failure(lane, call) if is_held else lane.deliver(call)
         if isinstance(outcome, UnusableOutcome):
-            steps.gate.fail(str(outcome))
+            steps.gate.fail(str(outcome), request.name)
         if not is_held:
             waits.record_receipt(steps, call)
         if isinstance(outcome, Exception):

@@ -48,15 +48,15 @@ def finding_of(execution: Execution) -> Finding | None:
     if refusal := execution.task_run.refusal:
         return unreadable(refusal) if isinstance(refusal, CodecError) else Finding("input", detail=str(refusal))
     if steps and steps.gate.verdict:
-        return None if steps.gate.is_suspended else _finding_in(steps.gate.verdict)
+        return None if steps.gate.is_suspended else _finding_in(steps.gate.verdict, steps.gate.refused_step)
     # Once the workflow has asked for every step, an error is the job's own.
     is_early = not steps or steps.journal.first_missing()
     return unreadable(execution.error) if execution.error is not None and is_early else None
 
 
-def _finding_in(verdict: BaseException) -> Finding:
+def _finding_in(verdict: BaseException, step: str | None) -> Finding:
     if not isinstance(verdict, DepartureError):
-        return Finding("refusal", detail=str(verdict)) if isinstance(verdict, TerminalError) else unreadable(verdict)
+        return Finding("refusal", step, str(verdict)) if isinstance(verdict, TerminalError) else unreadable(verdict)
     cause, step = verdict._departure
     if cause == "unfit_outcome":
         return Finding(cause, step, str(verdict))

@@ -19,6 +19,8 @@ class Gate:
         self.lock = threading.RLock()
         """Guards all the state of the run. It is never held during I/O."""
         self.verdict: BaseException | None = None
+        self.refused_step: str | None = None
+        """The name of the step, sleep, wait or call, if the verdict refuses one."""
         self.refusal: MillpondError | None = None
         """The verdict, if it ends the attempt in place of a step's repeat, which the job's retry makes up for."""
         self.release: Wire = {}
@@ -48,18 +50,19 @@ class Gate:
         if self.attempt.has_ended:
             _stop_branch(TaskInterrupted("a step, sleep or wait cannot go on after its task has ended"))
 
-    def halt(self, verdict: BaseException) -> NoReturn:
+    def halt(self, verdict: BaseException, step: str | None = None) -> NoReturn:
         with self.lock:
             if self.verdict:
                 self.check_verdict()
             self.verdict = verdict
+            self.refused_step = step
         if self.attempt.rules.is_workflow:
             # Its `except` blocks compensate for failed steps, so they must not see this.
             self.check_verdict()
         _stop_branch(verdict)
 
-    def fail(self, message: str) -> NoReturn:
-        self.halt(TerminalError(message))
+    def fail(self, message: str, step: str | None = None) -> NoReturn:
+        self.halt(TerminalError(message), step)
 
     def refuse(self, message: str, cause: BaseException | None) -> NoReturn:
         error = MillpondError("invalid_state", message)
@@ -85,11 +88,11 @@ class Gate:
     def resume_after(self, delay: str) -> None:
         self.release = self.release | {"resume_after": delay}
 
-    def checked(self, subject: str, convert: Callable[[], T]) -> T:
+    def checked(self, subject: str, convert: Callable[[], T], step: str | None = None) -> T:
         try:
             return convert()
         except Exception as error:  # noqa: BLE001 - a model's own validator or serializer can raise anything
-            self.fail(f"{subject} {error}")
+            self.fail(f"{subject} {error}", step)
 
     def guard(self, request: Operation[T]) -> Operation[T]:
         """An error of the store fails the attempt. The task must not take it for a failure of the step's function."""

@@ -291,7 +291,8 @@ class LoopLane(Lane):
             for task in failed.keys() & awaited_by(step.task) if step.task else ():
                 self._gate.fail(
                     f"step {step.key.name!r} awaits {failed[task].key.name!r}, whose failure waits for the running "
-                    "steps; await that in the workflow, before the step"
+                    "steps; await that in the workflow, before the step",
+                    step.key.name,
                 )
 
     def _release(self, call: Call) -> None:

@@ -24,7 +24,7 @@ def is_small_scalar(value: object) -> bool:
 def refuse_coroutine(gate: Gate, name: str, result: object) -> None:
     if inspect.iscoroutine(result):
         result.close()
-        gate.fail(f"step {name!r} returned a coroutine: use `await job.astep()` for an async function")
+        gate.fail(f"step {name!r} returned a coroutine: use `await job.astep()` for an async function", name)
 
 
 def without_handles(attempt: AttemptState, value: object, path: list[object], found: list[Wire]) -> object:

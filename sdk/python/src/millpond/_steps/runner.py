@@ -326,7 +326,7 @@ class Steps:
             self.gate.fail(str(invalid_field("the name of a step", name, expected)))
         if (outer := running_step.get()) and outer.job_id == self.attempt.id:
             self.gate.fail(
-                f"{name!r} is inside the step {outer.name!r}, which cannot contain a step, sleep, wait or call"
+                f"{name!r} is inside the step {outer.name!r}, which cannot contain a step, sleep, wait or call", name
             )
 
 

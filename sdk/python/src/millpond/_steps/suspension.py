@@ -177,7 +177,8 @@ class Suspension:
             self._may_leave_work = False
             self._gate.fail(
                 f"the asyncio timeout around the {cut.key.kind} {cut.key.name!r} cannot expire while the job is "
-                "suspended; pass `timeout=` to a wait or call, or use job.race() with a sleep"
+                "suspended; pass `timeout=` to a wait or call, or use job.race() with a sleep",
+                cut.key.name,
             )
         self._rules.check_progress(None)
         self._suspended_at = now()

@@ -32,7 +32,7 @@ _racing: contextvars.ContextVar[Steps | None] = contextvars.ContextVar("millpond
 def sleep(
     steps: Steps, lane: Lane, name: str, length: Duration | datetime, *, is_deprecated: bool = False
 ) -> Operation[None]:
-    fields = steps.gate.checked(f"sleep {name!r}:", lambda: _length("duration", length))
+    fields = steps.gate.checked(f"sleep {name!r}:", lambda: _length("duration", length), name)
     if isinstance(length, datetime) and length < datetime.now(UTC):
         # It ends only now, but must win a race against the signals that were sent after its time.
         fields["replay"] = {"due": length.isoformat()}
@@ -42,7 +42,7 @@ def sleep(
 def sleep_until(steps: Steps, lane: Lane, name: str, time: datetime) -> Operation[None]:
     # A Unix time would be taken for a duration of decades.
     if not isinstance(time, datetime):
-        steps.gate.fail(f"sleep {name!r}: {invalid_field('time', time, 'a datetime with a time zone')}")
+        steps.gate.fail(f"sleep {name!r}: {invalid_field('time', time, 'a datetime with a time zone')}", name)
     return sleep(steps, lane, name, time)
 
 
@@ -58,9 +58,11 @@ def receive(
     """Returns the name and data of the first signal with one of these names."""
     shown = " or ".join(map(repr, names))
     declared = steps.attempt.rules.types.signal_type
-    fields = {} if timeout is None else steps.gate.checked(f"wait {shown}:", lambda: _length("timeout", timeout))
+    fields = (
+        {} if timeout is None else steps.gate.checked(f"wait {shown}:", lambda: _length("timeout", timeout), names[0])
+    )
     loaders = steps.gate.checked(
-        f"wait {shown}:", lambda: {name: load_as("data", declared(name, hint)) for name in names}
+        f"wait {shown}:", lambda: {name: load_as("data", declared(name, hint)) for name in names}, names[0]
     )
     call = yield from _first_of(steps, lane, "wait", names, fields, loaders, is_deprecated)
     try:

@@ -57,7 +57,8 @@ def load_error(gate: Gate, entry: Wire) -> BaseException:
     if "unstorable" in replay:
         gate.fail(
             f"step {name!r} raised {replay['unstorable']}, which cannot be restored; catch it inside the step, or list "
-            f"it or a base class in the workflow's `errors`. Its message was: {entry['error'].get('message')}"
+            f"it or a base class in the workflow's `errors`. Its message was: {entry['error'].get('message')}",
+            name,
         )
     codec = _ErrorCodec(gate, name)
     try:
@@ -247,7 +248,7 @@ class _ErrorCodec(ValueCodec):
     def _refuse(self, part: str) -> NoReturn:
         message = f"the error of step {self._name!r} is stored without {part}; read that inside the step"
         if self._is_delivered and self._gate.is_open and not _is_dumping.get():
-            self._gate.fail(message)
+            self._gate.fail(message, self._name)
         # The SDK and error reporters also read the error, before and after the workflow has it.
         raise AttributeError(message)
 

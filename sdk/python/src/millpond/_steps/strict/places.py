@@ -27,17 +27,20 @@ class Places:
         if not is_own:
             self._gate.fail(
                 f"{label(key)} is called from a second thread, whose order no later run can repeat; run steps in "
-                "parallel with asyncio, and start threads inside a step"
+                "parallel with asyncio, and start threads inside a step",
+                key.name,
             )
         if isinstance(lane, LoopLane) and (task := current_task()) and is_inside_timeout(lane.branches, task):
             self._gate.fail(
                 f"{label(key)} is inside an asyncio timeout, which starts again in each run; put the timeout inside "
-                "the step, pass `timeout=` to a wait or call, or use job.race() with a sleep"
+                "the step, pass `timeout=` to a wait or call, or use job.race() with a sleep",
+                key.name,
             )
         if self._is_own_thread and _atomic_blocks() > self._outer_blocks:
             self._gate.fail(
                 f"{label(key)} is inside atomic(), whose rollback would undo the writes of stored steps; open the "
-                "transaction inside the step"
+                "transaction inside the step",
+                key.name,
             )
 
     @property

@@ -39,7 +39,9 @@ class StrictResults:
             return {} if result is None else {"result": result}, None
         refuse_coroutine(self._gate, self._name, result)
         if inspect.isgenerator(result) or inspect.isasyncgen(result):
-            self._gate.fail(f"step {self._name!r} returned a generator, which has not run; return a list of its items")
+            self._gate.fail(
+                f"step {self._name!r} returned a generator, which has not run; return a list of its items", self._name
+            )
         if self._discards:
             return {} if result is None else {"replay": {"unstorable": _DISCARDED}}, None
         try:
@@ -53,7 +55,7 @@ class StrictResults:
         replay = replay_of(entry)
         if "unstorable" in replay:
             problem = f"its result has {replay['unstorable']}{self._detail}"
-            self._gate.fail(f"step {self._name!r} ran, but cannot be restored: {problem}; {_REMEDY}")
+            self._gate.fail(f"step {self._name!r} ran, but cannot be restored: {problem}; {_REMEDY}", self._name)
         result = entry.get("result")
         subject = f"the stored result of step {self._name!r}"
         try:

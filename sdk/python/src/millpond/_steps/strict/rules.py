@@ -58,7 +58,7 @@ class StrictRules:
 
     def results_of(self, name: str, function: Callable[..., object], options: StepOptions) -> StepResults:
         # An annotation is not needed, and its conversion would lose the zone of a time.
-        types = self._gate.checked(f"step {name!r}:", lambda: result_types(function, False, options.result_type))
+        types = self._gate.checked(f"step {name!r}:", lambda: result_types(function, False, options.result_type), name)
         return StrictResults(self._gate, name, types, discards=options.discards_result)
 
     def describe_error(self, call: Call, error: BaseException) -> Wire:
@@ -88,7 +88,7 @@ class StrictRules:
     def check_children(self, name: str, change: Change, problem: str) -> None:
         if self._journal.calls[StepKey("call", name, 1)].entry.get("optional"):
             # No release would match, because the retried step has changed the inputs.
-            self._gate.fail(f"{problem}, before a manual retry; put what has changed into the call's name")
+            self._gate.fail(f"{problem}, before a manual retry; put what has changed into the call's name", name)
         remedy = "compute its inputs in a step, and guard a change of the code with job.version"
         depart(self._gate, Departure("other_children", name), f"{problem}; {remedy}")
 
@@ -100,7 +100,8 @@ class StrictRules:
             if not self._journal.precedes_optional(failed.key, call.entry["number"]):
                 self._gate.fail(
                     f"{label(call.key)} ran before a manual retry, and would not run again for the failure of "
-                    f"{label(failed.key)}; give it another name after that failure, and retry the job"
+                    f"{label(failed.key)}; give it another name after that failure, and retry the job",
+                    call.key.name,
                 )
 
     def screen_signals(self, wait: Call, load: Callable[[object], object]) -> Operation[None]:
@@ -132,7 +133,9 @@ class StrictRules:
             if kind == "wait":
                 self._check_only_wait(name)
             elif key in self._names:
-                self._gate.fail(f"{label(key)} is used twice; name it after its item or round, as in f'{name}-{{id}}'")
+                self._gate.fail(
+                    f"{label(key)} is used twice; name it after its item or round, as in f'{name}-{{id}}'", name
+                )
             self._names.add(key)
 
     def note_failure(self, call: Call, error: BaseException) -> None:
@@ -149,7 +152,8 @@ class StrictRules:
             if call.key[:2] == ("wait", name) and not (call.task and call.task.cancelling()):
                 self._gate.fail(
                     f"wait {name!r} starts while another for that signal is open, which would take the signal; await "
-                    "one after the other, or use job.race(), which ends the waits that lose"
+                    "one after the other, or use job.race(), which ends the waits that lose",
+                    name,
                 )
 
     def _depart(self, missing: StepKey, action: str, cause: Exception | None = None) -> NoReturn:
