@@ -175,7 +175,7 @@ def test_kept_calls_are_not_compared_and_new_children_get_the_new_input(local, d
         return repr([job.call_all("pack", map(child.prepare, items)), job.call("ship", child.prepare(address))])
 
     handle = parent.enqueue(["a", "b"], "bad")
-    assert drain() and handle.retry(input=parent.prepare(["c"], address="home")) and drain()
+    assert drain() and handle.retry(input=parent.prepare(["c"], address="home"), discard=["ship"]) and drain()
     assert (handle.result(0), sent) == (repr([[("a",), ("b",)], ("home",)]), ["a", "b", "bad", "home"])
     assert handle.get().warnings == ()
 

@@ -146,7 +146,7 @@ describe('repair', { concurrency: true }, () => {
       ]
       const { task, warnings } = await deploy(handler, { kind, child: unlessBad })
       const handle = await failed(task, ['bad', 'b'])
-      await handle.retry({ input: ['good'] })
+      await handle.retry({ input: ['good'], discard: ['book'] })
       assert.deepEqual(await handle.result(), [['quote bad', 'quote b'], 'good'])
       assert.deepEqual(warnings, [])
     }
@@ -161,7 +161,7 @@ describe('repair', { concurrency: true }, () => {
     const handle = await task.enqueue('late')
     await waiting(handle, 'call')
     await handle.cancel()
-    await handle.retry({ fromStep: 'plan', input: 'now' })
+    await handle.retry({ fromStep: 'plan', input: 'now', discard: ['book'] })
     assert.equal(await handle.result(), 'now')
     const children = async () =>
       (await collect(childTask.queue.findJobs())).map(({ data, state }) => `${data} ${state}`)

@@ -142,8 +142,8 @@ export interface RepairOptions<Input = unknown> {
   /** The corrected input. Completed steps stay, unless `fromStep` discards them. The key needs the right to send. */
   input?: Input
   /**
-   * The names of further completed steps and calls, and of waits that took a signal, that may be discarded. The retry is
-   * refused, with their names, if it would discard one that is not listed. Default: none.
+   * The names of further completed steps, calls that have sent a child, and waits that took a signal, that may be
+   * discarded. The retry is refused, with their names, if it would discard one that is not listed. Default: none.
    */
   discard?: readonly string[]
 }
