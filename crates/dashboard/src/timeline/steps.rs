@@ -74,8 +74,10 @@ fn row(step: &JobStep, job_end: Option<Time>) -> Row {
     let is_pending = step.state == StepState::Pending && job_end.is_none();
     let tries = step.tries.map(|tries| format!("try {tries}"));
     let optional = (step.optional == Some(true)).then(|| "optional since a retry".to_owned());
+    // A superseded wait is repeated as another step.
+    let is_current = kind != Kind::Signal && !(kind == Kind::Wait && step.superseded == Some(true));
     Row {
-        number: (kind != Kind::Signal).then_some(step.number),
+        number: is_current.then_some(step.number),
         remark,
         is_work: kind == Kind::Step,
         note: step.deadline.filter(|_| is_pending).map(|at| format!("{deadline} {}", time::render(at.0))),

@@ -134,7 +134,7 @@ pub(crate) enum Tally {
     CountedUntil(Timestamp),
     /// A dead letter arrived.
     DeadLetter,
-    /// A client has deleted a job.
+    /// A client has deleted a job, or replaced its payload.
     Deleted(MessageId),
     Delivered,
     /// A job for which a caller may be waiting has finished or was deleted.

@@ -42,7 +42,7 @@ fn body_for(scene: &Scene, operation: &str) -> Value {
             json!({ "jobs": jobs.iter().map(|id| json!({ "queue": "q", "id": id })).collect::<Value>() })
         }
         "jobs.publish" => json!({ "event": "e", "job": {} }),
-        "jobs.repair" => json!({ "data": 1, "validate_only": true }),
+        "jobs.repair" => json!({ "from_step": "load", "validate_only": true }),
         "jobs.signal" => json!({ "name": "go" }),
         "queues.send" => json!({ "events": [event()] }),
         "deadLetters.redrive" => json!({ "destination": "dead" }),

@@ -194,15 +194,16 @@ impl Job {
         }
     }
 
-    /// Notes a corrected payload, unless that names another task of a queue whose tasks have names.
+    /// Notes a corrected payload, unless that would take the job from a declared task or to one.
     pub(in crate::job) fn keep_task(&mut self, data: Option<&str>) -> Result<(), Rejection> {
         let task = data.and_then(task_name);
         if self.row.renamed || task == self.row.task {
             return Ok(());
         }
-        let has_named_tasks =
-            self.queue.declaration.as_ref().is_some_and(|declared| !declared.tasks.is_empty());
-        if let Some(own) = self.row.task.as_ref().filter(|_| has_named_tasks) {
+        let is_declared =
+            |name: &str| self.queue.declaration.as_ref().is_some_and(|own| own.tasks.contains_key(name));
+        if task.iter().chain(&self.row.task).any(|name| is_declared(name)) {
+            let own = self.row.task.as_deref().unwrap_or("which is none");
             let value = task.as_deref().unwrap_or("missing");
             return Err(Rejection::out_of_range("data.task", value, format!("the job's own task, {own}")));
         }

@@ -22,13 +22,16 @@ impl Transaction<'_> {
         self.replace(job, &next).map(|()| StepStored::InputStored)
     }
 
-    /// Deletes the input of a job whose data is replaced. The caller saves the job.
+    /// Deletes the input of a job whose data is replaced, and the one that it keeps as a copy. The caller saves the job.
     pub(in crate::job) fn erase_input(&mut self, job: &mut Job) {
-        if job.row.has_input() {
-            self.put(Place::own(job).input(), None);
-            let journal = job.journal_mut();
-            journal.bytes -= u64::from(journal.input_bytes);
-            journal.input_bytes = 0;
+        let places = [Place::own(job), Place::source(job)];
+        let row = job.edit();
+        let journals = [row.journal.as_mut(), row.source.as_mut().and_then(|source| source.journal.as_mut())];
+        for (place, journal) in places.iter().zip(journals) {
+            if let Some(journal) = journal.filter(|journal| journal.input_bytes > 0) {
+                self.put(place.input(), None);
+                journal.bytes -= u64::from(std::mem::take(&mut journal.input_bytes));
+            }
         }
     }
 }

@@ -135,9 +135,8 @@ impl StepRow {
     /// Returns whether repeating it would repeat an effect, or wait for a signal that has been sent once.
     fn has_had_effect(&self) -> bool {
         match self.kind {
-            StepKind::Call => {
-                self.call.as_ref().is_some_and(|call| call.completed > 0 || call.detached && call.stored > 0)
-            }
+            // Even a child that has failed may have completed steps of its own.
+            StepKind::Call => self.call.as_ref().is_some_and(|call| call.stored > 0),
             StepKind::Run => self.state == StepState::Completed,
             StepKind::Signal | StepKind::Sleep => false,
             StepKind::Wait => self.holds_signal() && self.order != Some(0),
@@ -199,7 +198,7 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// Returns whether a step is a failure on which no remaining step depends.
+    /// Returns whether a step is a failure that runs again, because it was not received, or only discarded steps followed it.
     fn renews(&self, row: &StepRow) -> bool {
         let from_order = self.from.and_then(|from| from.row.order).filter(|order| *order > 0);
         let is_unreceived = row.order == Some(0) || from_order.is_some() && row.order > from_order;
@@ -208,13 +207,13 @@ impl<'a> Plan<'a> {
 
     /// Returns whether a step would run again in any case, with the key or the children of the old input.
     fn is_outdated(&self, row: &StepRow) -> bool {
-        let is_repeated = match row.kind {
+        let runs_again = match row.kind {
             StepKind::Call => row.superseded && row.call.as_ref().is_some_and(|call| !call.detached),
             StepKind::Run => row.superseded || row.is_pending(),
             StepKind::Signal | StepKind::Sleep => false,
             StepKind::Wait => row.superseded && row.state != StepState::Cancelled,
         };
-        self.has_new_input && (is_repeated || self.renews(row))
+        self.has_new_input && (runs_again || self.renews(row))
     }
 
     fn discarded(&self) -> Vec<DiscardedStep> {
@@ -237,8 +236,8 @@ fn find_step<'a>(job: &Job, steps: &'a [StepView], from: &FromStep) -> Result<&'
     let name = match from {
         FromStep::Name(name) => name,
         FromStep::Number(number) => {
-            let limit = || format!("the number of a step of job {id}");
-            let found = candidates.find(|step| step.number == *number);
+            let limit = || format!("the number of a step of job {id} that has not been repeated");
+            let found = candidates.find(|step| step.number == *number && !is_repeated(step, steps));
             return found.ok_or_else(|| Rejection::out_of_range("from_step_number", number, limit()));
         }
     };
@@ -293,6 +292,11 @@ impl Transaction<'_> {
         };
         let mut next = queued.clone();
         self.rewind(&mut next, &plan, &discarded)?;
+        // A cancelled job keeps its start time, but what it was waiting for may be gone.
+        if plan.from.is_some() || next.row.suspension(&next.delivery).is_some() {
+            self.start(&mut next, self.now);
+            self.end_snooze(&mut next);
+        }
         next.record(Repair {
             at: self.now,
             from_step: plan.from.map(|from| from.row.name.clone()),
@@ -329,6 +333,9 @@ impl Transaction<'_> {
             }
         }
         self.release_calls_of(&gone)?;
+        let orders: Vec<_> =
+            gone.iter().filter_map(|step| step.row.order.filter(|order| *order > 0)).collect();
+        self.discard_chunks_after(job, &orders)?;
         // A signal that goes back in line must not reach a wait that is about to be discarded.
         gone.sort_by_key(|step| step.row.holds_signal());
         for old in gone {
@@ -344,8 +351,6 @@ impl Transaction<'_> {
     fn discard_step(&mut self, job: &mut Job, mut old: StepView, is_replaced: bool) -> RuleResult<()> {
         if old.row.holds_signal() && old.row.order == Some(0) {
             self.return_signal(job, &mut old)?;
-        } else if old.row.holds_signal() {
-            self.forget_signal_key(job, &old.row)?;
         }
         let mut row = old.row.placeholder();
         if is_replaced {

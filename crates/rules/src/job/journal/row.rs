@@ -80,12 +80,13 @@ impl Journal {
     pub(super) fn limit_passed_by(&self, step: &StepRow, replaced: Option<&StepRow>) -> Option<String> {
         let (count, noun) = match step.kind {
             StepKind::Signal => (self.signals, "signals"),
-            _ => (self.length - self.signals, "steps"),
+            // The placeholders of repairs are free, up to a limit of their own.
+            _ => (self.length - self.signals - self.discarded.min(JOURNAL_STEPS_MAX), "steps"),
         };
         if step.result_bytes as usize > OUTPUT_BYTES_MAX {
             let part = if step.is_failure() { "error" } else { "result" };
             Some(format!("its {part} has {} bytes, limit {OUTPUT_BYTES_MAX}", step.result_bytes))
-        } else if count >= JOURNAL_STEPS_MAX && replaced.is_none() {
+        } else if count >= JOURNAL_STEPS_MAX && replaced.is_none_or(|old| old.is_discarded) {
             Some(format!("the job has {count} {noun}, which is the limit"))
         } else {
             let growth = step.size_bytes().saturating_sub(replaced.map_or(0, StepRow::size_bytes));
@@ -367,7 +368,7 @@ impl JobRow {
 
     /// Returns whether it has a step on which its next run builds.
     pub(in crate::job) fn has_progress(&self) -> bool {
-        self.journal.as_ref().is_some_and(|journal| self.step_count() > journal.lapsed_failures)
+        self.journal.as_ref().is_some_and(|journal| self.listed_step_count() > journal.lapsed_failures)
     }
 
     /// Returns its retry limit before manual retries and steps raised it.

@@ -217,16 +217,6 @@ impl Transaction<'_> {
         Ok(Some(signal))
     }
 
-    /// Lets the signal that a discarded wait has used be sent again.
-    pub(super) fn forget_signal_key(&mut self, job: &mut Job, wait: &StepRow) -> RuleResult<()> {
-        if let Some(old) = self.signal_of(job, wait)? {
-            let mut signal = old.clone();
-            signal.edit().idempotency_key = None;
-            self.rewrite(job, &old.row, &signal);
-        }
-        Ok(())
-    }
-
     fn signal_of(&mut self, job: &Job, wait: &StepRow) -> RuleResult<Option<StepView>> {
         if let Some((number, _)) = wait.signal {
             return self.step_of(job, number);

@@ -4,17 +4,19 @@
 //! turn, so that a few jobs at a rare step are found among a million others without reading those.
 
 use std::ops::Bound::{Excluded, Included};
+use std::ops::Range;
 
 use super::Workflow;
 use crate::apply::RuleResult;
 use crate::id::QueueNumber;
-use crate::job::limits::{JOBS_MAX, JOURNAL_STEPS_MAX};
+use crate::job::limits::JOBS_MAX;
 use crate::job::request::check::check_count;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobId, JobKey, JobOutcome, JobRef};
 use crate::queue::create::check_range;
 
-/// The most awaited steps that are told apart at one position. Names that contain an ID are all distinct.
+/// The most awaited steps that are told apart at one position. Names that contain an ID are all distinct, so the others are
+/// grouped by their first character.
 const NAMES_MAX: usize = 16;
 /// The entries that a search for the next group reads, in case that is near.
 const READ_AHEAD: usize = 8;
@@ -78,6 +80,11 @@ impl Job {
     }
 }
 
+/// Returns a text up to and including its first separator.
+fn first_field(text: &str) -> &str {
+    text.split_inclusive(JobKey::SEPARATOR).next().unwrap_or_default()
+}
+
 /// Gives each version one job in turn, until the sample is full.
 fn share_out(versions: &mut [Version], size: usize) {
     let mut left = size;
@@ -127,13 +134,11 @@ impl Transaction<'_> {
 
     fn sample_version(&mut self, version: Version) -> RuleResult<WaitingJobs> {
         let Version { queue, workflow, count, share } = version;
-        let all = self.groups_within(&positions(queue, &workflow), JOURNAL_STEPS_MAX as usize + 1)?;
+        let all = self.positions_within(&positions(queue, &workflow))?;
         let chosen = spread(&all, share);
-        let names_max = NAMES_MAX.min(share + 1 - chosen.len());
-        let names =
-            self.each(&chosen, |transaction, position| transaction.groups_within(position, names_max))?;
-        let in_turns =
-            (0..names_max).flat_map(|turn| names.iter().filter_map(move |groups| groups.get(turn)));
+        let turns = share + 1 - chosen.len();
+        let groups = self.each(&chosen, |transaction, position| transaction.groups_at(position, turns))?;
+        let in_turns = (0..turns).flat_map(|turn| groups.iter().filter_map(move |own| own.get(turn)));
         let found = self.take_in_turns(in_turns.cloned().collect(), share)?;
         let jobs = self.each(found, |transaction, job| {
             let job = transaction.delivery(job.delivery)?.and_then(|row| transaction.job_of(row));
@@ -149,34 +154,52 @@ impl Transaction<'_> {
         })
     }
 
-    /// Returns the prefixes of the first groups at the next level of the index.
-    fn groups_within(&mut self, prefix: &JobKey, most: usize) -> RuleResult<Vec<JobKey>> {
+    /// Returns what follows `prefix` in the first key after `from` that has it.
+    fn next_within(&mut self, prefix: &JobKey, from: &JobKey) -> RuleResult<Option<String>> {
+        let found = self.first(Excluded(from), &prefix.end(), READ_AHEAD)?;
+        Ok(found.map(|(key, _)| key.after(prefix).to_owned()))
+    }
+
+    /// Returns the prefixes of a version's positions.
+    fn positions_within(&mut self, version: &JobKey) -> RuleResult<Vec<JobKey>> {
+        let mut positions = Vec::new();
+        let mut from = version.clone();
+        while let Some(rest) = self.next_within(version, &from)? {
+            let position = version.with(first_field(&rest));
+            from = position.end();
+            positions.push(position);
+        }
+        Ok(positions)
+    }
+
+    /// Returns the first groups of a position's jobs, by the steps at which they wait.
+    fn groups_at(&mut self, position: &JobKey, most: usize) -> RuleResult<Vec<Range<JobKey>>> {
         let mut groups = Vec::new();
-        let mut from = prefix.clone();
+        let mut from = position.clone();
         while groups.len() < most
-            && let Some((key, _)) = self.first(Included(&from), &prefix.end(), READ_AHEAD)?
-            && let Some(part) = key.after(prefix).split_inclusive(JobKey::SEPARATOR).next()
+            && let Some(rest) = self.next_within(position, &from)?
         {
-            let group = prefix.with(part);
-            from = group.end();
-            groups.push(group);
+            let initial: String = rest.chars().take(1).collect();
+            let end =
+                position.with(if groups.len() < NAMES_MAX { first_field(&rest) } else { &initial }).end();
+            groups.push(from..end.clone());
+            from = end;
         }
         Ok(groups)
     }
 
-    /// Takes the oldest remaining job of each group in turn.
-    fn take_in_turns(&mut self, groups: Vec<JobKey>, most: usize) -> RuleResult<Vec<JobRef>> {
+    /// Takes the first remaining job of each group in turn. A group excludes its start.
+    fn take_in_turns(&mut self, mut groups: Vec<Range<JobKey>>, most: usize) -> RuleResult<Vec<JobRef>> {
         let mut jobs = Vec::new();
-        let mut ranges: Vec<_> = groups.into_iter().map(|group| (group.end(), group)).collect();
-        while jobs.len() < most && !ranges.is_empty() {
+        while jobs.len() < most && !groups.is_empty() {
             let left = most - jobs.len();
-            ranges.truncate(left);
-            let ahead = left.div_ceil(ranges.len());
-            let found = self.each(ranges, |transaction, (end, last)| {
-                Ok(transaction.first(Excluded(&last), &end, ahead)?.map(|(key, value)| (end, key, value)))
+            let later = groups.split_off(left.min(groups.len()));
+            let ahead = left.div_ceil(groups.len());
+            let found = self.each(groups, |transaction, Range { start, end }| {
+                Ok(transaction.first(Excluded(&start), &end, ahead)?.map(|(key, value)| (key..end, value)))
             })?;
-            jobs.extend(found.iter().flatten().filter_map(|(.., value)| value.job()));
-            ranges = found.into_iter().flatten().map(|(end, key, _)| (end, key)).collect();
+            jobs.extend(found.iter().flatten().filter_map(|(_, value)| value.job()));
+            groups = later.into_iter().chain(found.into_iter().flatten().map(|(rest, _)| rest)).collect();
         }
         Ok(jobs)
     }

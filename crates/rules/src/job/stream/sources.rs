@@ -128,6 +128,17 @@ impl Transaction<'_> {
         self.replace(&job, &next).map(|()| next)
     }
 
+    /// Discards the chunks that followed these outcomes outside steps, which the next run would keep if it replays a later one.
+    /// The caller saves the job.
+    pub(in crate::job) fn discard_chunks_after(&mut self, job: &mut Job, orders: &[u32]) -> RuleResult<()> {
+        if job.row.stream.is_none() {
+            return Ok(());
+        }
+        let mut appender = self.open_stream(job)?;
+        appender.discard(|origin| matches!(origin, ChunkOrigin::After(order) if orders.contains(order)));
+        self.write_stream(job, appender)
+    }
+
     /// Discards the chunks of a step's earlier tries, in case its latest has emitted none. The caller saves the job.
     pub(in crate::job) fn discard_earlier_tries(&mut self, job: &mut Job, step: &StepRow) -> RuleResult<()> {
         if job.row.stream.is_none() {

@@ -112,6 +112,10 @@ impl Scene {
     }
 
     async fn plant_steps(&self) {
+        let cancelled = self.start().await;
+        let step = fenced(&cancelled, json!({ "name": "load", "result": SECRET }));
+        self.post("jobQueues/q:step", json!({ "steps": [step] })).await;
+        self.settle("cancel", &cancelled, json!({})).await;
         let job = self.start().await;
         let path = format!("jobQueues/q/jobs/{}", text(&job["id"]));
         let call = json!({

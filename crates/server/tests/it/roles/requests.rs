@@ -101,6 +101,7 @@ impl Operation {
             "jobQueues.schedule" => body["expression"] = json!("0 0 1 1 *"),
             "jobQueues.updateJobs" => body["id"] = json!(ID),
             "jobs.cancel" | "jobs.find" | "jobs.retry" => body["ids"] = json!([ID]),
+            "jobs.repair" => *body = json!({ "from_step": "pay", "validate_only": true }),
             "jobs.combine" => body["calls"][0]["body"] = json!({ "jobs": [{}] }),
             "jobs.commit" if body["steps"][0].get("send").is_none() => body["steps"][0]["send"] = json!({}),
             "deadLetters.redrive" if body.get("destination").is_none() => {

@@ -27,7 +27,9 @@ impl Scene {
         self.set_limit(queue).await;
         self.post(&format!("jobQueues/{queue}:send"), json!({ "jobs": [{ "id": ID }] })).await;
         let fetch = json!({ "worker": { "id": worker, "host": queue, "process_id": 1 }, "fetch_number": 1 });
-        self.post(&format!("jobQueues/{queue}:fetch"), fetch).await;
+        let job = self.post(&format!("jobQueues/{queue}:fetch"), fetch).await["jobs"][0].take();
+        let step = json!({ "id": ID, "lease_generation": job["lease_generation"], "name": "pay" });
+        self.post(&format!("jobQueues/{queue}:step"), json!({ "steps": [step] })).await;
         self.post(&format!("jobQueues/{queue}:schedule"), json!({ "expression": "0 0 1 1 *" })).await;
         self.post("jobs:flow", json!({ "jobs": [{ "ref": "a", "queue": queue }] })).await;
         self.post("jobBatches", json!({ "final_job": { "queue": queue } })).await;

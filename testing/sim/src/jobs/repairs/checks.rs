@@ -15,7 +15,7 @@ fn has_completed(row: &StepRow, kind: StepKind) -> bool {
 fn has_had_effect(row: &StepRow) -> bool {
     has_completed(row, StepKind::Run)
         || has_completed(row, StepKind::Wait) && row.order > Some(0)
-        || row.call.as_ref().is_some_and(|call| call.completed > 0)
+        || row.call.as_ref().is_some_and(|call| call.stored > 0)
 }
 
 fn is_first(repair: &NewRepair, step: &StepView, steps: &[StepView]) -> bool {
@@ -150,6 +150,7 @@ impl World {
 fn check_job(repair: &NewRepair, was: &Job, job: &Job) -> Verdict {
     let data = repair.data.as_ref().map(|data| data.as_deref().unwrap_or_default().as_bytes());
     demand!(job.data() == data.unwrap_or(was.data()), "{repair:?} has left {job:?}");
+    demand!(job.is_ready(), "{job:?} still waits after {repair:?}");
     let has_new_scope = journals::resets(job) != journals::resets(was);
     demand!(has_new_scope == data.is_some(), "the keys of {job:?} should change only with its payload");
     demand!((job.key(), job.row.workflow()) == (was.key(), was.row.workflow()), "{job:?} was {was:?}");

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{checkout, final_failure, receipt, success};
 use crate::harness::Reply;
 use crate::jobs::calls::{children, with};
-use crate::jobs::steps::{approval, path, pick};
+use crate::jobs::steps::{approval, fenced, path, pick};
 use crate::jobs::{Jobs, assert_refused, field};
 
 impl Jobs {
@@ -18,7 +18,7 @@ impl Jobs {
     async fn fetch_repaired(&self) -> Value {
         let headers = [("content-type", "application/json"), ("millpond-steps", "3")];
         let body = json!({ "workflows": [checkout(1)] }).to_string();
-        self.server.call(Method::POST, "/v1/jobQueues/q:fetch", &headers, body).await.ok()["jobs"][0].take()
+        self.server.call(Method::POST, "/v1/jobQueues/q:fetch", &headers, body).await.ok()["jobs"][0].clone()
     }
 
     /// Returns a job that has charged, stored an address beside a mail, printed a label and failed to ship.
@@ -117,7 +117,7 @@ async fn a_discarded_call_sends_new_children_and_a_kept_one_is_marked() {
     jobs.finish_next("complete", "done").await;
     jobs.store_step(&job, receipt("kept", 0, 1)).await;
     jobs.start_call(&job, with(children(2), "started_after", 1)).await.ok();
-    jobs.finish_next("complete", "done").await;
+    jobs.finish_next("fail", "after a charge").await;
     let running = jobs.next_job().await;
     assert!(jobs.settle("cancel", &job["id"]).await);
     assert_eq!(jobs.repair(&job, json!({ "data": 1 })).await.json()["reason"], "steps_not_listed");
@@ -154,11 +154,91 @@ async fn a_discarded_wait_needs_a_new_signal_unless_the_handler_never_got_its_ow
         let again = jobs.fetch_repaired().await;
         let state = jobs.write(&again, wait).await["step"]["state"].take();
         assert_eq!(state, if is_received { "pending" } else { "completed" });
-        assert_eq!(jobs.signal(&job["id"], "yes").await.ok()["created"], is_received);
+        assert_eq!(
+            jobs.signal(&job["id"], "yes").await.ok()["created"],
+            false,
+            "a duplicate is no new signal"
+        );
+        jobs.signal(&job["id"], "new").await.ok();
         assert_eq!(
             pick(&jobs.journal(&job["id"]).await["steps"][1], "name result"),
-            json!(["approval", "yes"])
+            json!(["approval", if is_received { "new" } else { "yes" }])
         );
+    }
+}
+
+#[tokio::test]
+async fn a_job_that_was_cancelled_in_a_wait_runs_at_once_but_one_that_was_deferred_keeps_its_time() {
+    let jobs = Jobs::with(json!({})).await;
+    for body in [json!({ "from_step": "approval" }), json!({ "data": 1 })] {
+        let job = jobs.started_job().await;
+        jobs.suspend(&job, approval()).await;
+        assert!(jobs.settle("cancel", &job["id"]).await);
+        jobs.repair(&job, body).await.ok();
+        assert_eq!(jobs.fetch_repaired().await["id"], job["id"]);
+    }
+    let id = jobs.send(json!({ "delay": "1h" })).await;
+    assert!(jobs.settle("cancel", &id).await);
+    jobs.repair(&json!({ "id": id }), json!({ "data": 1 })).await.ok();
+    assert_eq!(jobs.fetch_repaired().await, json!(null));
+}
+
+#[tokio::test]
+async fn a_corrected_copy_loses_the_parsed_input_of_its_source() {
+    let jobs = Jobs::with(json!({})).await;
+    for queue in ["dead", "undo"] {
+        jobs.create(queue, json!({})).await;
+    }
+    jobs.send(json!({ "dead_letter": "dead", "on_failure": "undo" })).await;
+    let job = jobs.next_job().await;
+    jobs.store_step(&job, json!({ "kind": "input", "name": "input", "replay": "parsed" })).await;
+    jobs.fail_for_good(&job).await;
+    for queue in ["dead", "undo"] {
+        let id = jobs.all(queue).await[0]["id"].take();
+        jobs.call_on(queue, "cancel", json!({ "jobs": [{ "id": id }] })).await.ok();
+        let copy = format!("/v1/jobQueues/{queue}/jobs/{}", id.as_str().expect("an ID"));
+        jobs.server.post(&format!("{copy}:repair"), json!({ "data": "new" })).await.ok();
+        assert_eq!(jobs.server.get(&format!("{copy}/steps")).await.ok().get("source_input"), None);
+    }
+    jobs.call_on("dead", "redrive", json!({})).await.ok();
+    assert_eq!(pick(&jobs.next_job().await, "data has_input"), json!(["new", null]));
+}
+
+#[tokio::test]
+async fn a_chunk_that_followed_a_discarded_outcome_leaves_the_stream_although_a_later_one_stays() {
+    let jobs = Jobs::with(json!({})).await;
+    let job = jobs.started_job().await;
+    jobs.write(&job, success("address", 1)).await;
+    let chunks = json!([{ "data": "start", "after": 0 }, { "data": "to the bad address", "after": 1 }]);
+    jobs.call("report", fenced(&job, json!({ "number": 1, "chunks": chunks }))).await.ok();
+    jobs.write(&job, with(success("mail", 2), "started_after", 0)).await;
+    jobs.fail_for_good(&job).await;
+    jobs.repair(&job, json!({ "from_step": "address" })).await.ok();
+    let follow = json!({ "jobs": [{ "queue": "q", "id": job["id"] }] });
+    let events = jobs.server.post("/v1/jobs:follow", follow).await.ok()["jobs"][0]["events"].take();
+    let of_type = |name| events.as_array().expect("events").iter().rfind(move |event| event["type"] == name);
+    let last = of_type("chunk").expect("a chunk");
+    let is_discarded = of_type("discard").is_some_and(|event| event["sources"] == json!([last["source"]]));
+    assert!(is_discarded || last["data"] == "start", "{events}");
+}
+
+#[tokio::test]
+async fn discarded_steps_do_not_count_towards_the_limit() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.send(json!({})).await;
+    for round in 0..2 {
+        let job = jobs.fetch_repaired().await;
+        for first in (1..600).step_by(100) {
+            let step = |order| fenced(&job, success(&format!("{round}-{order}"), order));
+            let steps: Value = (first..first + 100).map(step).collect();
+            assert_eq!(
+                jobs.call("step", json!({ "steps": steps })).await.ok()["results"][99]["outcome"],
+                "stored"
+            );
+        }
+        jobs.fail_for_good(&job).await;
+        let discard: Value = (1..=600).map(|order| format!("{round}-{order}")).collect();
+        jobs.repair(&job, json!({ "from_step": format!("{round}-1"), "discard": discard })).await.ok();
     }
 }
 

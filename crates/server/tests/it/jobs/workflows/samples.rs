@@ -1,5 +1,7 @@
 //! Samples of the waiting jobs of workflows.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::{checkout, success};
@@ -46,6 +48,19 @@ async fn versions_positions_and_awaited_steps_take_turns() {
     assert_eq!(field(&small["jobs"], "id"), json!([other_position]));
     assert_eq!(pick(&small, "position_count sampled_position_count"), json!([3, 1]));
     assert_eq!(jobs.sample(json!({})).await["jobs"].as_array().map(Vec::len), Some(15));
+}
+
+#[tokio::test]
+async fn names_that_contain_an_id_neither_shrink_the_sample_nor_hide_another_step() {
+    let jobs = Jobs::with(json!({})).await;
+    for order in 0..30 {
+        jobs.waiting_job(1, 0, &format!("approve-{order}")).await;
+    }
+    let rare = jobs.waiting_job(1, 0, "review").await;
+    assert_eq!(jobs.sample(json!({ "size": 20 })).await["jobs"][17]["id"], rare);
+    let all = field(&jobs.sample(json!({})).await["jobs"], "step");
+    let distinct: BTreeSet<_> = all.as_array().expect("a list").iter().map(Value::as_str).collect();
+    assert_eq!((all.as_array().map(Vec::len), distinct.len()), (Some(31), 31));
 }
 
 #[tokio::test]
