@@ -91,7 +91,8 @@ test('a retried child offers to retry its callers, and an encoded payload cannot
   await suspendInCall(env, 'chapter', 'print', [{ queue: 'page', data: { $encoded: 'secret' } }])
   const [leaf] = (await fail('page')).ids
   for (const queue of ['chapter', 'book']) await fail(queue)
-  const page = await open(t, server, env.at(`/ui/queues/page/jobs/${leaf}`))
+  const page = await open(t, server)
+  await page.goto(env.at(`/ui/queues/page/jobs/${leaf}`))
   assert.equal(await page.getByText('Edit and retry').count(), 0)
   await click(page, 'Retry')
   await shows(page, '2 of its callers have failed')
