@@ -202,8 +202,8 @@ requests! { [Job]
         JobCommand::Related { queue, job, relation, page }, JobOutcome::Members(members) => members;
     repair_job(queue: Box<str>, repair: NewRepair) -> Repaired =
         JobCommand::Repair(queue, Box::new(repair)), JobOutcome::Repaired(outcome) => outcome;
-    sample_waiting_jobs(queues: Vec<Box<str>>, size: usize) -> Vec<WaitingJobs> =
-        JobCommand::SampleWaiting { queues, size }, JobOutcome::Waiting(samples) => samples;
+    sample_waiting_jobs(queues: Vec<Box<str>>, size: usize) -> (Vec<WaitingJobs>, Vec<Box<str>>) =
+        JobCommand::SampleWaiting { queues, size }, JobOutcome::Waiting(samples, missing) => (samples, missing);
     report_job(queue: Box<str>, report: NewReport) -> (Vec<JobId>, bool) =
         JobCommand::Report(queue, Box::new(report)),
         JobOutcome::Affected(ids, _) => (ids, false), JobOutcome::StreamFull(ids) => (ids, true);

@@ -244,6 +244,16 @@ def test_a_viewer_can_check_with_the_codec_and_an_unreadable_job_is_a_problem():
         server.kill()
 
 
+def test_an_outage_is_no_problem_of_the_release(app, release, monkeypatch):
+    def read(_):
+        raise MillpondError("unreachable", "connection refused", retryable=True)
+
+    start(app, "same")
+    monkeypatch.setattr("millpond._check.replays._Replay._read", read)
+    with pytest.raises(MillpondError, match="connection refused"):
+        release.check_waiting_jobs()
+
+
 def test_it_starts_no_server_and_refuses_bad_options(app, release, proxy):
     with Millpond(data_dir="store") as attached, pytest.raises(MillpondError, match="needs a running server"):
         attached.check_waiting_jobs()
@@ -254,8 +264,7 @@ def test_it_starts_no_server_and_refuses_bad_options(app, release, proxy):
         for value in values:
             with pytest.raises(MillpondError, match=f"^{name} is"):
                 app.check_waiting_jobs(**{name: value})
-    with pytest.raises(MillpondError, match="missing"):
-        app.check_waiting_jobs(queues=["missing"])
+    assert app.check_waiting_jobs(queues=["missing"]).sampling.endswith("These queues do not exist: missing.")
     proxy.before = lambda *_: (404, b'{"code": "not_found", "effect": "none"}')
     with pytest.raises(MillpondError, match="0.6.0 or later"):
         release.check_waiting_jobs()

@@ -180,6 +180,22 @@ def test_kept_calls_are_not_compared_and_new_children_get_the_new_input(local, d
     assert handle.get().warnings == ()
 
 
+def test_a_step_that_the_new_input_does_not_need_can_be_discarded_alone(local, drain, service):
+    @local.workflow(retry_limit=0)
+    async def checkout(country):
+        if country == "bad":
+            await current_workflow().astep("vat", service.do)
+        await current_workflow().astep("charge", service.do)
+        return await current_workflow().astep("ship", service.do, country)
+
+    handle = checkout.enqueue("bad")
+    assert drain() and handle.retry(input=checkout.prepare("us")) and drain()
+    assert "the name in discard" in handle.get().output["message"]
+    handle.cancel()
+    assert handle.retry(input=checkout.prepare("us"), discard=["vat"]) and drain() and handle.result(0) == "us"
+    assert service.counts() == {"vat": (1, 1), "charge": (1, 1), "ship": (2, 2)}
+
+
 def test_a_cancelled_job_is_resumed_and_its_discarded_wait_needs_a_new_signal(local, drain):
     @local.workflow
     def approve():
@@ -230,7 +246,7 @@ def test_each_refusal_names_its_option_and_changes_nothing(app, proxy):
         ({"from_step": -1}, "from_step", "the name or number"),
         ({"discard": ["a"]}, "discard", "with from_step or input"),
         ({"from_step": "a", "discard": "b"}, "discard", "a list"),
-        ({"input": order.prepare(2), "discard": ["b"]}, "discard", "that this retry discards"),
+        ({"input": order.prepare(2), "discard": ["other"]}, "discard", "that this retry discards"),
         ({"from_step": "a", "steps": ["a"]}, "steps", "none with from_step"),
         ({"from_step": "a", "discard_steps": True}, "discard_steps", "none with from_step"),
         ({"input": {"value": 2}}, "input", "prepare()"),

@@ -1,6 +1,7 @@
 // `checkWaitingJobs` on a real server. check-timing.test.mjs has the departures that take a grace period.
 
 import assert from 'node:assert/strict'
+import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { readdirSync } from 'node:fs'
 import { after, before, describe, test } from 'node:test'
@@ -238,6 +239,14 @@ describe('checkWaitingJobs', { concurrency: true }, () => {
     assert.deepEqual([checked, problems], [1, []])
   })
 
+  test('it rejects if the server goes away, instead of blaming the release', async (t) => {
+    const sample = { jobs: [{ queue: 'q', id: randomUUID(), workflow: { name: 'q', version: 1 } }], workflows: [] }
+    const { url } = await startMock(t, ({ method }, response) =>
+      method === 'POST' ? sample : problem(response, 503, 'shutting_down')
+    )
+    await assert.rejects(client(t, { url, requestTimeoutMs: 300 }).checkWaitingJobs(), { retryable: true })
+  })
+
   test('it starts no server, and refuses bad options and an older server', async (t) => {
     const dataDir = temporaryDirectory()
     await assert.rejects(
@@ -248,7 +257,8 @@ describe('checkWaitingJobs', { concurrency: true }, () => {
     const app = client(t)
     await assert.rejects(app.checkWaitingJobs({ sample: 1001 }), { field: 'sample', value: '1001', limit: '1000' })
     await assert.rejects(app.checkWaitingJobs({ queues: [] }), { field: 'queues' })
-    await assert.rejects(app.checkWaitingJobs({ queues: ['missing'] }), { code: 'queue_not_found' })
+    const { checked, sampling } = await app.checkWaitingJobs({ queues: ['missing'] })
+    assert.deepEqual([checked, sampling.endsWith('These queues do not exist: missing.')], [0, true])
     await assert.rejects(app.checkWaitingJobs({ size: 1 }), { code: 'unknown_field' })
     const { url } = await startMock(t, (_, response) => problem(response, 404, 'not_found'))
     await assert.rejects(client(t, { url }).checkWaitingJobs(), /needs 0\.6\.0 or later/)

@@ -168,6 +168,38 @@ describe('repair', { concurrency: true }, () => {
     await eventually('the child is cancelled', async () => String(await children()) === 'late cancelled,now completed')
   })
 
+  for (const place of ['in a step', 'at once']) {
+    test(`a race starts over, after the job has failed on its signal ${place}`, async () => {
+      const { task } = await deploy(async (_, job, act) => {
+        const { key, value } = await job.race({ ok: job.receiveSignal('ok'), late: job.sleepFor('limit', 86_400_000) })
+        return place === 'at once' ? `${key}: ${unlessBad(value)}` : act('act', () => `${key}: ${unlessBad(value)}`)
+      })
+      const handle = await task.enqueue()
+      const limit = async () => (await handle.steps()).find(({ name }) => name === 'limit')
+      await waiting(handle, 'sleep')
+      const old = await limit()
+      await handle.sendSignal('ok', 'bad')
+      await assert.rejects(handle.result(), { code: 'job_failed' })
+      await handle.retry({ fromStep: 'ok' })
+      await waiting(handle, 'sleep')
+      assert.ok((await limit()).deadline > old.deadline)
+      await handle.sendSignal('ok', 'good')
+      assert.equal(await handle.result(), 'ok: good')
+    })
+  }
+
+  test('a step that the new input does not need can be discarded alone', async () => {
+    const { task, ran, warnings } = await deploy(async (country, _, act) => {
+      if (country === 'bad') await act('vat')
+      await act('charge')
+      if (country === 'bad') await act('ship', () => unlessBad(country))
+    })
+    const handle = await failed(task, 'bad')
+    await handle.retry({ input: 'us', discard: ['vat'] })
+    await handle.result()
+    assert.deepEqual([ran(), warnings], [['vat', 'charge', 'ship'], []])
+  })
+
   test('a discarded wait needs a new signal', async () => {
     const { task } = await deploy(async (_, job, act) => {
       await act('ask')

@@ -57,6 +57,8 @@ pub struct JobWaitingSample {
     pub position_count: u64,
     /// How many of those the sample includes.
     pub sampled_position_count: u64,
+    /// The names in `queues` that no job queue has, as when a release adds one.
+    pub missing: Vec<String>,
 }
 
 /// A queued job of a workflow.

@@ -126,7 +126,10 @@ function checkList(job, steps, { name: from, kind, optional }, discarded) {
   if (optional) return
   // A step that has run again has a new outcome, which earlier calls did not follow.
   const since = kind === 'run' ? job.calls.get(from).at(-1).retryCount : 0
-  for (const { name } of steps.filter(({ name }) => name !== from)) {
+  // A sleep or wait that may have lost a race against it starts again too.
+  const isRival = (step) =>
+    ['sleep', 'wait'].includes(step.kind) && step.order === 0 && (step.state === 'cancelled' || kind === 'wait')
+  for (const { name } of steps.filter((step) => step.name !== from && !isRival(step))) {
     const followed = job.calls.get(name).map(({ seen, retryCount }) => retryCount >= since && seen.includes(from))
     assert.ok(followed.includes(names.includes(name)), `from ${from}, ${name} is wrongly kept or discarded: ${names}`)
   }

@@ -65,7 +65,9 @@ class World {
 
   #startRun() {
     const { server, job, deploy, clock } = this
-    const stored = server.steps.filter(({ state }) => state !== 'cancelled')
+    // Nothing depends on the loser of a race, so a release may rename it.
+    const hasLost = (name) => server.steps.findLast((step) => step.name === name).state === 'cancelled'
+    const stored = server.steps.filter(({ name }) => !hasLost(name))
     const change =
       deploy?.run === job.runs + 1 ? stored[(deploy.at * 2 + deploy.adds) % stored.length]?.name : undefined
     const loop = { stopProgress() {}, completeWithFetch() {}, keepSlot: () => () => {}, onOutlived() {} }

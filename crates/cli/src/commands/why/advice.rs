@@ -164,7 +164,7 @@ fn advice_on_job_queue(queue: &str, reason: &str) -> String {
         "worker_missing" => format!(
             "find it with `millpond workers {queue}`, and if it has exited, return any jobs that it holds with `millpond job release {queue} JOB` and start another"
         ),
-        "workers_outdated" => "start a worker that runs at least that version of the job's workflow, or for a task one whose TypeScript or Python SDK is newer than 0.4".to_owned(),
+        "workers_outdated" => "start a worker that runs at least that version of the job's workflow, or for a task one whose TypeScript or Python SDK is as new as the server".to_owned(),
         "workers_busy" => format!(
             "raise the workers' concurrency or add workers; `millpond workers {queue}` shows what they are running; a handler that is still stopping keeps its slot, so restart its worker if it hangs"
         ),

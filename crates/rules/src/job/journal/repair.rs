@@ -42,7 +42,8 @@ pub struct NewRepair {
     pub from: Option<FromStep>,
     /// The new payload, as JSON; at most 4 MiB. `Some(None)` removes it. Default: it stays.
     pub data: Option<Option<Box<str>>>,
-    /// The names of the further steps that may be discarded although they have had an effect.
+    /// The names of the further steps that may be discarded although they have had an effect. With `data`, it discards
+    /// them in any case, since the new payload may not need them.
     pub discard: Vec<Box<str>>,
     /// Whether to only report what would be discarded.
     pub validate_only: bool,
@@ -143,6 +144,17 @@ impl StepRow {
         }
     }
 
+    /// Returns whether it is a sleep or wait that would win a repeated race at once, because its deadline has passed since.
+    fn may_have_lost_to(&self, winner: &Self) -> bool {
+        let has_lost = if self.state == StepState::Cancelled {
+            winner.ended_at.is_some() && self.ended_at >= winner.ended_at
+        } else {
+            // A handler that throws on a signal stores no cancellation.
+            winner.kind == StepKind::Wait
+        };
+        has_lost && matches!(self.kind, StepKind::Sleep | StepKind::Wait) && self.order == Some(0)
+    }
+
     fn holds_signal(&self) -> bool {
         self.kind == StepKind::Wait && self.state == StepState::Completed && !self.superseded
     }
@@ -182,16 +194,18 @@ impl StepView {
 struct Plan<'a> {
     steps: &'a [StepView],
     from: Option<&'a StepView>,
+    listed: &'a [Box<str>],
     has_new_input: bool,
     is_workflow: bool,
     has_failed: bool,
 }
 
 impl<'a> Plan<'a> {
-    fn new(job: &Job, steps: &'a [StepView], repair: &NewRepair) -> Result<Self, Rejection> {
+    fn new(job: &Job, steps: &'a [StepView], repair: &'a NewRepair) -> Result<Self, Rejection> {
         Ok(Self {
             steps,
             from: repair.from.as_ref().map(|from| find_step(job, steps, from)).transpose()?,
+            listed: &repair.discard,
             has_new_input: repair.data.is_some(),
             is_workflow: job.row.workflow().is_some(),
             has_failed: job.state() == JobState::Failed,
@@ -205,7 +219,7 @@ impl<'a> Plan<'a> {
         is_unreceived && row.is_renewable(self.is_workflow, self.has_failed)
     }
 
-    /// Returns whether a step would run again in any case, with the key or the children of the old input.
+    /// Returns whether a step is listed, or would run again with the key or the children of the old input.
     fn is_outdated(&self, row: &StepRow) -> bool {
         let runs_again = match row.kind {
             StepKind::Call => row.superseded && row.call.as_ref().is_some_and(|call| !call.detached),
@@ -213,12 +227,18 @@ impl<'a> Plan<'a> {
             StepKind::Signal | StepKind::Sleep => false,
             StepKind::Wait => row.superseded && row.state != StepState::Cancelled,
         };
-        self.has_new_input && (runs_again || self.renews(row))
+        self.has_new_input && (runs_again || self.renews(row) || self.listed.contains(&row.name))
+    }
+
+    fn is_first(&self, step: &StepView) -> bool {
+        self.from.is_some_and(|from| from.number == step.number)
     }
 
     fn discarded(&self) -> Vec<DiscardedStep> {
-        let is_first = |step: &StepView| self.from.is_some_and(|from| from.number == step.number);
-        let follows = |step: &StepView| self.from.is_some_and(|from| step.started_after(from));
+        let is_first = |step: &StepView| self.is_first(step);
+        let follows = |step: &StepView| {
+            self.from.is_some_and(|from| step.started_after(from) || step.row.may_have_lost_to(&from.row))
+        };
         let steps = self.steps.iter().filter(|step| step.row.is_of_handler());
         steps
             .filter(|step| is_first(step) || follows(step) || self.is_outdated(&step.row))
@@ -338,9 +358,13 @@ impl Transaction<'_> {
         self.discard_chunks_after(job, &orders)?;
         // A signal that goes back in line must not reach a wait that is about to be discarded.
         gone.sort_by_key(|step| step.row.holds_signal());
-        for old in gone {
+        for mut old in gone {
+            // The job can have failed on the first step's signal without storing its receipt.
+            if old.row.holds_signal() && old.row.order == Some(0) && !plan.is_first(&old) {
+                self.return_signal(job, &mut old)?;
+            }
             let is_replaced = is_repeated(&old, &steps);
-            self.discard_step(job, old, is_replaced)?;
+            self.discard_step(job, &old, is_replaced);
         }
         if plan.has_new_input {
             job.renew_scope();
@@ -348,10 +372,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    fn discard_step(&mut self, job: &mut Job, mut old: StepView, is_replaced: bool) -> RuleResult<()> {
-        if old.row.holds_signal() && old.row.order == Some(0) {
-            self.return_signal(job, &mut old)?;
-        }
+    fn discard_step(&mut self, job: &mut Job, old: &StepView, is_replaced: bool) {
         let mut row = old.row.placeholder();
         if is_replaced {
             // Only the wait that has taken its place may match the next one.
@@ -360,7 +381,6 @@ impl Transaction<'_> {
         let step = StepView { number: old.number, row: Arc::new(row), result: None, long_replay: None };
         self.rewrite(job, &old.row, &step);
         job.journal_mut().is_repaired = true;
-        Ok(())
     }
 }
 

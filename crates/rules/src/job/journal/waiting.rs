@@ -111,14 +111,14 @@ impl Transaction<'_> {
         check_count("size", size)?;
         check_range("queues", names.len(), 0, JOBS_MAX)?;
         let core = self.core;
-        let named = names.iter().map(|name| core.job_queue(name).map(|row| row.queue));
-        let named = named.collect::<Result<Vec<_>, _>>()?;
+        let named: Vec<_> = names.iter().filter_map(|name| core.number_of(name)).collect();
+        let missing = names.iter().filter(|name| core.job_queue(name).is_err()).cloned().collect();
         let is_wanted =
-            |queue: &QueueNumber| core.reaches(*queue) && (named.is_empty() || named.contains(queue));
+            |queue: &QueueNumber| core.reaches(*queue) && (names.is_empty() || named.contains(queue));
         let queues = core.jobs.queues.keys().copied().filter(is_wanted);
         let mut versions: Vec<_> = self.each(queues, Self::waiting_versions)?.into_iter().flatten().collect();
         share_out(&mut versions, size);
-        self.each(versions, Self::sample_version).map(JobOutcome::Waiting)
+        self.each(versions, Self::sample_version).map(|samples| JobOutcome::Waiting(samples, missing))
     }
 
     fn waiting_versions(&mut self, queue: QueueNumber) -> RuleResult<Vec<Version>> {

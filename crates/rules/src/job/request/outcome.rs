@@ -79,8 +79,9 @@ pub enum JobOutcome {
     StepsStored(Vec<StepStored>),
     /// As [`Self::Affected`], for a report of a job whose stream takes no more chunks.
     StreamFull(Vec<JobId>),
-    /// A sample of waiting jobs for each version of each workflow that has any.
-    Waiting(Vec<WaitingJobs>),
+    /// A sample of waiting jobs for each version of each workflow that has any, and the names that are not those of
+    /// job queues.
+    Waiting(Vec<WaitingJobs>, Vec<Box<str>>),
     /// The longest wait of each group, if it is known.
     Waits(Vec<Option<Duration>>),
 }

@@ -46,7 +46,7 @@ pub(super) fn record(repair: &Repair) -> JobRepair {
     }
 }
 
-pub(crate) fn sample(versions: &[WaitingJobs]) -> JobWaitingSample {
+pub(crate) fn sample(versions: &[WaitingJobs], missing: Vec<Box<str>>) -> JobWaitingSample {
     let jobs = versions.iter().flat_map(|version| {
         version.jobs.iter().map(|(id, step)| JobWaiting {
             queue: version.queue.to_string(),
@@ -63,6 +63,7 @@ pub(crate) fn sample(versions: &[WaitingJobs]) -> JobWaitingSample {
         sampled_count: version.jobs.len() as u64,
     });
     JobWaitingSample {
+        missing: missing.into_iter().map(String::from).collect(),
         jobs: jobs.collect(),
         workflows: workflows.collect(),
         position_count: versions.iter().map(|version| version.positions as u64).sum(),

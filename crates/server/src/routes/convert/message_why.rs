@@ -237,6 +237,11 @@ fn about_steps(row: &DeliveryRow, trail: &Trail) -> String {
         (DeliveryState::Ready, Some(workflow)) => {
             clauses.push(format!("; it goes only to workers that run {}", at_least(workflow)));
         }
+        (DeliveryState::Ready, None) if row.job.as_ref().is_some_and(|job| job.is_repaired()) => {
+            clauses.push(
+                "; a repair has changed its steps, so it goes only to SDKs of 0.6.0 or later".to_owned(),
+            );
+        }
         (DeliveryState::Ready, None) if has_failure => {
             clauses.push("; it has a failed step, so it goes only to SDKs newer than 0.4".to_owned());
         }

@@ -55,6 +55,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("JobStepList", "linger"),
     ("JobSubscription", "event"),
     ("JobWaiting", "step"),
+    ("JobWaitingSample", "missing"),
     ("Limit", "per queues"),
     ("Message", "dead_letter_queue size_bytes"),
     ("MessageLocation", "path"),

@@ -83,12 +83,13 @@ def _problem(first: Wire, finding: Finding, ids: list[str]) -> CheckProblem:
 def _describe(sample: Wire, waiting: int) -> str:
     versions = sample["workflows"]
     covered = [each for each in versions if each["sampled_count"]]
+    missing = f" These queues do not exist: {', '.join(sample['missing'])}." if sample["missing"] else ""
     return (
         f"Sampled {len(sample['jobs'])} of {counted(waiting, 'waiting job')}, in turns and oldest first, from "
         f"{_count_names(covered)} of {counted(_count_names(versions), 'workflow')}, "
         f"{len(covered)} of {counted(len(versions), 'version')} and "
         f"{sample['sampled_position_count']} of {counted(sample['position_count'], 'position')} "
-        "(numbers of stored steps)."
+        f"(numbers of stored steps).{missing}"
     )
 
 

@@ -30,7 +30,7 @@ export interface Finding {
 /** Rejects if the job cannot be read or decoded, its schema or middleware throws, or the replay times out. */
 export async function replay(session: Session, task: Task<never>, read: Job): Promise<Finding | undefined> {
   const job: ActiveJob = { ...read, state: 'active', leaseGeneration: '0', resumed: true }
-  const stored = await load(session, job)
+  const stored = await readReplayable(session, job)
   const journal = openJournal(session, task, job, stored)
   const steps = new HandlerSteps(() => journal, stored)
   const context = contextOf(session, journal, steps)
@@ -57,7 +57,7 @@ export async function replay(session: Session, task: Task<never>, read: Job): Pr
   }
 }
 
-async function load(session: Session, job: ActiveJob): Promise<StoredJournal> {
+async function readReplayable(session: Session, job: ActiveJob): Promise<StoredJournal> {
   const undecoded = decodingErrorOf(job)
   if (undecoded) throw undecoded
   const stored = await session.steps.read(job.queue, job.id)

@@ -2,6 +2,7 @@
 
 import { checkInteger, hasCode, invalidField, isQueueGone, messageOf, refuseUnknown } from '../../base/errors.js'
 import { call } from '../../http/api.js'
+import { isTransient } from '../../http/connection.js'
 import { withoutWrites } from '../../http/recording.js'
 import { rethrowUnsupported } from '../../http/server.js'
 import { jobPath } from '../../wire/paths.js'
@@ -57,6 +58,7 @@ interface Sample {
   workflows: (WorkflowVersion & { queue: string; waitingCount: number; sampledCount: number })[]
   positionCount: number
   sampledPositionCount: number
+  missing: string[]
 }
 
 /** A job that a worker has started counts as sound. */
@@ -129,7 +131,9 @@ async function findingOn({ session, tasks }: Registry, job: Job): Promise<Findin
   return replay(session, task, job)
 }
 
+/** Rethrows an outage, which says nothing about the release. */
 function unreadable(error: unknown): Finding {
+  if (isTransient(error)) throw error
   return { cause: 'unreadable', detail: messageOf(error) }
 }
 
@@ -152,14 +156,15 @@ function problemsOf(sampled: Sampled[], verdicts: Verdict[]): CheckProblem[] {
   return problems.sort((a, b) => b.count - a.count)
 }
 
-function describe({ jobs, workflows, positionCount, sampledPositionCount }: Sample, waiting: number): string {
+function describe({ jobs, workflows, positionCount, sampledPositionCount, missing }: Sample, waiting: number): string {
   const covered = workflows.filter(({ sampledCount }) => sampledCount > 0)
   const countNames = (all: Sample['workflows']) => new Set(all.map(({ queue, name }) => `${queue}/${name}`)).size
   return (
     `Sampled ${jobs.length} of ${counted(waiting, 'waiting job')}, in turns and oldest first, from ` +
     `${countNames(covered)} of ${counted(countNames(workflows), 'workflow')}, ` +
     `${covered.length} of ${counted(workflows.length, 'version')} and ` +
-    `${sampledPositionCount} of ${counted(positionCount, 'position')} (numbers of stored steps).`
+    `${sampledPositionCount} of ${counted(positionCount, 'position')} (numbers of stored steps).` +
+    (missing.length > 0 ? ` These queues do not exist: ${missing.join(', ')}.` : '')
   )
 }
 

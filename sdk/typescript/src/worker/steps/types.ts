@@ -128,7 +128,7 @@ export interface ChildStore {
 export interface Journal {
   /** The job's part of an idempotency key. */
   readonly scope: string
-  readonly job: Pick<ActiveJob, 'queue' | 'retryCount' | 'retryLimit' | 'originalRetryLimit' | 'workflow'>
+  readonly job: Pick<ActiveJob, 'queue' | 'retryCount' | 'retryLimit' | 'originalRetryLimit' | 'workflow' | 'repaired'>
   readonly children: ChildStore
   /** Whether the client has a codec, so that a stored error must not quote a value. */
   readonly hidesValues?: boolean

@@ -46,8 +46,13 @@ impl World {
             Some(JobCommand::Repair(_, repair)) if is_revived => {
                 demand!(repair.id == job.row.id && !repair.validate_only, "{repair:?} has changed {job:?}");
                 check_job(&repair, was, job)?;
-                let signals = [&old, &new].map(|steps| unreceived_signals(steps));
-                demand!(signals[0] == signals[1], "a repair has changed the unreceived signals: {signals:?}");
+                let first = old.iter().find(|step| is_first(&repair, step, &old));
+                let mut expected = unreceived_signals(&old);
+                expected.retain(|data| first.is_none_or(|first| first.result.as_deref() != Some(data)));
+                demand!(
+                    unreceived_signals(&new) == expected,
+                    "{repair:?} should have left the signals {expected:?}"
+                );
                 self.check_discards(&repair, &old, &new)
             }
             _ => {
@@ -74,7 +79,9 @@ impl World {
             }
             let seen = &self.seen_at_start[&(repair.id, row.name.clone())];
             let follows = received.is_some_and(|name| seen.contains(name));
-            let is_due = Some(was) == first || follows;
+            let is_open = matches!(row.kind, StepKind::Sleep | StepKind::Wait) && row.order == Some(0);
+            let is_rival = is_open && first.is_some_and(|first| first.row.kind == StepKind::Wait);
+            let is_due = Some(was) == first || follows || is_rival;
             if !step.row.is_discarded {
                 demand!(!is_due, "{repair:?} has kept {was:?}, which started after {seen:?}");
                 self.check_kept(repair, was, step, first)?;

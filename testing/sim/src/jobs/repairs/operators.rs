@@ -98,8 +98,9 @@ impl World {
             waiting.map(|job| job.row.id).collect::<BTreeSet<_>>()
         };
         let before = waiting(self);
-        let outcome = self.perform(JobCommand::SampleWaiting { queues: Vec::new(), size: JOBS })?;
-        let Outcome::Job(JobOutcome::Waiting(versions)) = outcome else {
+        let outcome =
+            self.perform(JobCommand::SampleWaiting { queues: Vec::new(), size: before.len().max(1) })?;
+        let Outcome::Job(JobOutcome::Waiting(versions, _)) = outcome else {
             return Err(Breach(format!("a sample has returned {outcome:?}")));
         };
         let mut sampled: Vec<_> =

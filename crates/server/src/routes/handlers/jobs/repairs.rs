@@ -72,6 +72,6 @@ pub(crate) async fn sample_waiting(
     let body = request::SAMPLE_WAITING.parse(&body)?;
     let queues = body.get("queues").items().iter().filter_map(Parsed::boxed).collect();
     let size = body.get("size").number().unwrap_or(SAMPLE_SIZE);
-    let versions = submit(app, target, requests::sample_waiting_jobs(queues, size)).await?;
-    Ok(respond(&job_repair::sample(&versions)))
+    let (versions, missing) = submit(app, target, requests::sample_waiting_jobs(queues, size)).await?;
+    Ok(respond(&job_repair::sample(&versions, missing)))
 }

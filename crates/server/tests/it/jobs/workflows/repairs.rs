@@ -150,7 +150,9 @@ async fn a_discarded_wait_needs_a_new_signal_unless_the_handler_never_got_its_ow
             jobs.write(&job, receipt("approval", 1, 21)).await;
         }
         jobs.fail_for_good(&job).await;
-        jobs.repair(&job, json!({ "from_step": "approval" })).await.ok();
+        let rows = (2..=20).map(|order| format!("row {order}"));
+        let discard: Vec<_> = rows.chain(["approval".to_owned()]).collect();
+        jobs.repair(&job, json!({ "from_step": "row 1", "discard": discard })).await.ok();
         let again = jobs.fetch_repaired().await;
         let state = jobs.write(&again, wait).await["step"]["state"].take();
         assert_eq!(state, if is_received { "pending" } else { "completed" });
@@ -161,7 +163,7 @@ async fn a_discarded_wait_needs_a_new_signal_unless_the_handler_never_got_its_ow
         );
         jobs.signal(&job["id"], "new").await.ok();
         assert_eq!(
-            pick(&jobs.journal(&job["id"]).await["steps"][1], "name result"),
+            pick(&jobs.journal(&job["id"]).await["steps"][0], "name result"),
             json!(["approval", if is_received { "new" } else { "yes" }])
         );
     }
@@ -240,6 +242,24 @@ async fn discarded_steps_do_not_count_towards_the_limit() {
         let discard: Value = (1..=600).map(|order| format!("{round}-{order}")).collect();
         jobs.repair(&job, json!({ "from_step": format!("{round}-1"), "discard": discard })).await.ok();
     }
+}
+
+#[tokio::test]
+async fn a_retry_from_the_winner_of_a_race_restarts_its_losers_and_no_earlier_ones() {
+    let jobs = Jobs::with(json!({})).await;
+    let job = jobs.started_job().await;
+    let sleep = |name, after| json!({ "kind": "sleep", "name": name, "duration": "1h", "order": 0, "started_after": after });
+    let cancel = |name, number| json!({ "name": name, "number": number, "cancel": true });
+    for (after, winner, loser) in [(0, "first", "old limit"), (1, "second", "limit")] {
+        jobs.write(&job, sleep(loser, after)).await;
+        jobs.write(&job, success(winner, after + 1)).await;
+        jobs.write(&job, cancel(loser, 2 * after)).await;
+        jobs.pass(1).await;
+    }
+    jobs.write(&job, sleep("embargo", 1)).await;
+    jobs.fail_for_good(&job).await;
+    let repaired = jobs.repair(&job, json!({ "from_step": "second" })).await.ok();
+    assert_eq!(field(&repaired["discarded"], "name"), json!(["limit", "second"]));
 }
 
 #[tokio::test]

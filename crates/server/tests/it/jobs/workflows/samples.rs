@@ -79,7 +79,7 @@ async fn only_the_queued_jobs_of_workflows_in_the_named_queues_are_sampled() {
     jobs.fetch_version(1).await;
     assert_eq!(jobs.sample(json!({})).await["workflows"], json!([]));
 
-    let refusal = async |body| jobs.server.post("/v1/jobs:sampleWaiting", body).await;
-    assert_refused(&refusal(json!({ "size": 1001 })).await, "size");
-    assert_eq!(refusal(json!({ "queues": ["missing"] })).await.json()["code"], "queue_not_found");
+    let request = async |body| jobs.server.post("/v1/jobs:sampleWaiting", body).await;
+    assert_refused(&request(json!({ "size": 1001 })).await, "size");
+    assert_eq!(request(json!({ "queues": ["missing"] })).await.json()["missing"], json!(["missing"]));
 }

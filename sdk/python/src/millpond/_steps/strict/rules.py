@@ -157,13 +157,16 @@ class StrictRules:
                 )
 
     def _depart(self, missing: StepKey, action: str, cause: Exception | None = None) -> NoReturn:
-        depart(
-            self._gate,
-            Departure("missing_step", missing.name),
+        message = (
             f"an earlier run stored {label(missing)}, but this run {action} without asking for it; make decisions "
-            "inside steps, and guard a change of the code with job.version",
-            cause,
+            "inside steps, and guard a change of the code with job.version"
         )
+        if self._gate.attempt.job.get("repaired"):
+            message += (
+                "; if a corrected input no longer needs it, cancel the job, and retry it with that input and the name "
+                "in discard"
+            )
+        depart(self._gate, Departure("missing_step", missing.name), message, cause)
 
     def _refusal_of_job(self) -> TerminalError | None:
         attempt = self._gate.attempt

@@ -21,6 +21,8 @@ const TEST_GRACE_MS = 2000
 /** The largest share of an attempt's remaining time that the grace takes, so that a departure is not taken for a timeout. */
 const GRACE_SHARE_MAX = 0.9
 const DEPARTURE_REMEDY = 'guard a change of the code with job.version, and compute names and children from steps alone'
+const INPUT_REMEDY =
+  'if a corrected input no longer needs it, cancel the job, and retry it with that input and the name in discard'
 const UNSTORABLE_REMEDY =
   'return only values that can be restored; to go on without running the step again, give it discardResult: true and retry the job'
 
@@ -135,7 +137,8 @@ export class StrictRules implements StepRules {
     const thrown = ending?.status === 'rejected' ? messageOf(ending.reason) : undefined
     if (ending) instead = thrown === undefined ? 'ended without it' : `threw (${thrown}) before it`
     const problem = `an earlier run stored ${labelOf(step)}, but this one ${instead}`
-    this.#runner.halt(this.#departure({ cause: 'missing_step', step: step.name, thrown }, problem))
+    const remedy = this.#runner.journal.job.repaired ? `${DEPARTURE_REMEDY}; ${INPUT_REMEDY}` : DEPARTURE_REMEDY
+    this.#runner.halt(this.#departure({ cause: 'missing_step', step: step.name, thrown }, problem, remedy))
   }
 
   passedOn(reason: unknown): Call[] {
