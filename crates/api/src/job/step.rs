@@ -145,7 +145,7 @@ pub const REPAIR: Shape = Object(&[
         optional(
             "discard",
             List(&NAME, 0, JOBS_MAX),
-            "The names of the further steps that may be discarded although they have had an effect. With `data`, they are discarded in any case.",
+            "The names of the further steps that may be discarded although they have had an effect. With `data`, also those that it skips.",
         ),
         optional("validate_only", Boolean, "Reports what would be discarded without changing anything."),
     ],

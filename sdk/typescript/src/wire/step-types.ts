@@ -143,8 +143,8 @@ export interface RepairOptions<Input = unknown> {
   input?: Input
   /**
    * The names of further completed steps, calls that have sent a child, and waits that took a signal, that may be
-   * discarded. The retry is refused, with their names, if it would discard one that is not listed. With `input`, it discards each listed one.
-   * Default: none.
+   * discarded. The retry is refused, with their names, if it would discard one that is not listed. With `input`, it can also
+   * list steps that the new input skips. Default: none.
    */
   discard?: readonly string[]
 }

@@ -119,16 +119,15 @@ async function untilFailed(handle, allowed) {
 }
 
 /** A branch that follows a query can call its step before an outcome in one run, and after it in another. */
-function checkList(job, steps, { name: from, kind, optional }, discarded) {
+function checkList(job, steps, { name: from, kind, optional, order }, discarded) {
   const names = discarded.map(({ name }) => name)
   assert.ok(names.includes(from), `${from} is kept`)
   // Later runs need not have received an optional outcome.
   if (optional) return
   // A step that has run again has a new outcome, which earlier calls did not follow.
   const since = kind === 'run' ? job.calls.get(from).at(-1).retryCount : 0
-  // A sleep or wait that may have lost a race against it starts again too.
-  const isRival = (step) =>
-    ['sleep', 'wait'].includes(step.kind) && step.order === 0 && (step.state === 'cancelled' || kind === 'wait')
+  // A sleep or wait that was still open starts again too.
+  const isRival = (step) => ['sleep', 'wait'].includes(step.kind) && (step.order === 0 || step.order > order)
   for (const { name } of steps.filter((step) => step.name !== from && !isRival(step))) {
     const followed = job.calls.get(name).map(({ seen, retryCount }) => retryCount >= since && seen.includes(from))
     assert.ok(followed.includes(names.includes(name)), `from ${from}, ${name} is wrongly kept or discarded: ${names}`)

@@ -1,7 +1,8 @@
 //! Retries a failed or cancelled job from one of its steps, or with a new payload.
 //!
-//! Invariant: a repair discards that step and whatever started after its outcome was received. It discards no further step
-//! that has had an effect unless the request lists it, because that could repeat a charge or forget a refund.
+//! Invariant: a repair discards that step, whatever started after its outcome was received, and the sleeps and waits that were
+//! open then. It discards no further step that has had an effect unless the request lists it, because that could repeat a charge
+//! or forget a refund.
 //!
 //! A discarded step leaves a placeholder, since other entries refer to steps by number. The next step with its kind, name and
 //! occurrence takes its place, and inherits the generation of its idempotency key.
@@ -42,8 +43,8 @@ pub struct NewRepair {
     pub from: Option<FromStep>,
     /// The new payload, as JSON; at most 4 MiB. `Some(None)` removes it. Default: it stays.
     pub data: Option<Option<Box<str>>>,
-    /// The names of the further steps that may be discarded although they have had an effect. With `data`, it discards
-    /// them in any case, since the new payload may not need them.
+    /// The names of the further steps that may be discarded although they have had an effect. With `data`, a name that
+    /// would not be discarded otherwise is one that the new payload does not need, and is discarded too.
     pub discard: Vec<Box<str>>,
     /// Whether to only report what would be discarded.
     pub validate_only: bool,
@@ -144,15 +145,17 @@ impl StepRow {
         }
     }
 
-    /// Returns whether it is a sleep or wait that would win a repeated race at once, because its deadline has passed since.
-    fn may_have_lost_to(&self, winner: &Self) -> bool {
-        let has_lost = if self.state == StepState::Cancelled {
-            winner.ended_at.is_some() && self.ended_at >= winner.ended_at
-        } else {
-            // A handler that throws on a signal stores no cancellation.
-            winner.kind == StepKind::Wait
+    /// Returns whether it is a sleep or wait that was still open when the handler received the outcome of `other`. If the two
+    /// race again, it would win at once with its old deadline.
+    fn was_open_beside(&self, other: &Self) -> bool {
+        let was_open = match self.order {
+            _ if self.state == StepState::Cancelled => {
+                other.ended_at.is_some() && self.ended_at >= other.ended_at
+            }
+            Some(0) => true,
+            order => other.order > Some(0) && order > other.order && !self.holds_signal(),
         };
-        has_lost && matches!(self.kind, StepKind::Sleep | StepKind::Wait) && self.order == Some(0)
+        was_open && matches!(self.kind, StepKind::Sleep | StepKind::Wait)
     }
 
     fn holds_signal(&self) -> bool {
@@ -219,7 +222,7 @@ impl<'a> Plan<'a> {
         is_unreceived && row.is_renewable(self.is_workflow, self.has_failed)
     }
 
-    /// Returns whether a step is listed, or would run again with the key or the children of the old input.
+    /// Returns whether a step would run again in any case, with the key or the children of the old input.
     fn is_outdated(&self, row: &StepRow) -> bool {
         let runs_again = match row.kind {
             StepKind::Call => row.superseded && row.call.as_ref().is_some_and(|call| !call.detached),
@@ -227,24 +230,30 @@ impl<'a> Plan<'a> {
             StepKind::Signal | StepKind::Sleep => false,
             StepKind::Wait => row.superseded && row.state != StepState::Cancelled,
         };
-        self.has_new_input && (runs_again || self.renews(row) || self.listed.contains(&row.name))
+        self.has_new_input && (runs_again || self.renews(row))
     }
 
     fn is_first(&self, step: &StepView) -> bool {
         self.from.is_some_and(|from| from.number == step.number)
     }
 
+    fn must_discard(&self, step: &StepView) -> bool {
+        let follows = |from: &StepView| step.started_after(from) || step.row.was_open_beside(&from.row);
+        self.is_first(step) || self.from.is_some_and(follows) || self.is_outdated(&step.row)
+    }
+
     fn discarded(&self) -> Vec<DiscardedStep> {
-        let is_first = |step: &StepView| self.is_first(step);
-        let follows = |step: &StepView| {
-            self.from.is_some_and(|from| step.started_after(from) || step.row.may_have_lost_to(&from.row))
-        };
         let steps = self.steps.iter().filter(|step| step.row.is_of_handler());
+        // A name that the request has to list must not take the earlier steps of that name with it.
+        let mut unneeded: BTreeSet<_> = self.listed.iter().filter(|_| self.has_new_input).collect();
+        for step in steps.clone().filter(|step| self.must_discard(step)) {
+            unneeded.remove(&step.row.name);
+        }
         steps
-            .filter(|step| is_first(step) || follows(step) || self.is_outdated(&step.row))
+            .filter(|step| self.must_discard(step) || unneeded.contains(&step.row.name))
             .map(|step| DiscardedStep {
                 step: step.clone(),
-                must_be_listed: !is_first(step) && step.row.has_had_effect(),
+                must_be_listed: !self.is_first(step) && step.row.has_had_effect(),
             })
             .collect()
     }

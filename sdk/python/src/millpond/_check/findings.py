@@ -2,7 +2,8 @@
 
 from typing import NamedTuple
 
-from .._errors import CodecError, DepartureError, TerminalError, leaves
+from .._errors import CodecError, DepartureError, MillpondError, TerminalError, leaves
+from .._http.connection import is_transient
 from .._http.read_only import NoResponse
 from .._records import Wire
 from .._tasks.execution import Execution
@@ -18,6 +19,9 @@ class Finding(NamedTuple):
 
 
 def unreadable(error: BaseException) -> Finding:
+    """Raises an outage again, since that says nothing about the release."""
+    if isinstance(error, MillpondError) and is_transient(error):
+        raise error
     return Finding("unreadable", detail=_describe(error))
 
 

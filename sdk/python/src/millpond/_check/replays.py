@@ -7,7 +7,6 @@ from typing import TypeAlias
 
 from .._clock import now
 from .._errors import MillpondError
-from .._http.connection import is_transient
 from .._operation import Operation, Sleep, run, wait_for
 from .._records import Wire
 from .._tasks.execution import Execution
@@ -73,9 +72,6 @@ class _Replay:
     def poll(self) -> Outcome | None:
         if self._outcome.done():
             error = self._outcome.exception()
-            # An outage says nothing about the release.
-            if isinstance(error, MillpondError) and is_transient(error):
-                raise error
             return self._outcome.result() if error is None else unreadable(error)
         execution = self._execution
         steps = execution.task_run.steps if execution else None

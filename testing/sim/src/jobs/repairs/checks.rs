@@ -79,8 +79,12 @@ impl World {
             }
             let seen = &self.seen_at_start[&(repair.id, row.name.clone())];
             let follows = received.is_some_and(|name| seen.contains(name));
-            let is_open = matches!(row.kind, StepKind::Sleep | StepKind::Wait) && row.order == Some(0);
-            let is_rival = is_open && first.is_some_and(|first| first.row.kind == StepKind::Wait);
+            let is_later =
+                first.is_some_and(|first| first.row.order > Some(0) && row.order > first.row.order);
+            let was_open =
+                row.order == Some(0) || is_later && (row.superseded || !has_completed(row, StepKind::Wait));
+            let is_rival =
+                first.is_some() && was_open && matches!(row.kind, StepKind::Sleep | StepKind::Wait);
             let is_due = Some(was) == first || follows || is_rival;
             if !step.row.is_discarded {
                 demand!(!is_due, "{repair:?} has kept {was:?}, which started after {seen:?}");

@@ -256,10 +256,26 @@ async fn a_retry_from_the_winner_of_a_race_restarts_its_losers_and_no_earlier_on
         jobs.write(&job, cancel(loser, 2 * after)).await;
         jobs.pass(1).await;
     }
-    jobs.write(&job, sleep("embargo", 1)).await;
+    jobs.write(&job, sleep("never cancelled", 1)).await;
+    jobs.write(&job, with(with(sleep("received later", 1), "duration", "0s"), "order", 3)).await;
     jobs.fail_for_good(&job).await;
     let repaired = jobs.repair(&job, json!({ "from_step": "second" })).await.ok();
-    assert_eq!(field(&repaired["discarded"], "name"), json!(["limit", "second"]));
+    assert_eq!(
+        field(&repaired["discarded"], "name"),
+        json!(["limit", "second", "never cancelled", "received later"])
+    );
+}
+
+#[tokio::test]
+async fn a_new_payload_drops_a_listed_step_but_not_the_earlier_uses_of_a_name_that_must_be_listed() {
+    let jobs = Jobs::with(json!({})).await;
+    let job = jobs.started_job().await;
+    for (order, name, occurrence) in [(1, "vat", 1), (2, "charge", 1), (3, "address", 1), (4, "charge", 2)] {
+        jobs.store_step(&job, with(success(name, order), "occurrence", occurrence)).await;
+    }
+    jobs.fail_for_good(&job).await;
+    let body = json!({ "from_step": "address", "data": 1, "discard": ["charge", "vat"] });
+    assert_eq!(field(&jobs.repair(&job, body).await.ok()["discarded"], "number"), json!([0, 2, 3]));
 }
 
 #[tokio::test]
