@@ -26,6 +26,8 @@ from millpond import JobFailedError
 
 ROOT = Path(__file__).parents[3]
 BINARY = os.environ.get("MILLPOND_BINARY") or str(ROOT / "target/release/millpond")
+# The release binary is static, and ignores LD_PRELOAD.
+DYNAMIC_BINARY = str(ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/millpond")
 # It only detects a hang.
 WAIT = 120
 soak_only = pytest.mark.skipif("MILLPOND_SOAK" not in os.environ, reason="scripts/soak/run runs it")
@@ -166,6 +168,7 @@ class Server:
         """Sets the wall clock ahead with the library of `faketime`. The command would stay as the server's parent."""
         library = subprocess.check_output(["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"], text=True)
         self.kill()
+        self.command[0] = DYNAMIC_BINARY
         self.start(LD_PRELOAD=library.strip(), FAKETIME=f"+{seconds_ahead}", FAKETIME_DONT_FAKE_MONOTONIC="1")
 
     def kill(self):
