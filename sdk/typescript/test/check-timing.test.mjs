@@ -17,7 +17,8 @@ const steps = [
 async function checkIn(durationMs, count, handler) {
   const jobs = Array.from({ length: count }, (_, index) => ({ queue: 'checkout', id: `job-${index}`, workflow }))
   const respond = async (_, path) => {
-    if (path.endsWith(':sampleWaiting')) return { jobs, workflows: [{ ...workflow, waiting_count: count }] }
+    if (path.endsWith(':sampleWaiting'))
+      return { jobs, workflows: [{ ...workflow, waiting_count: count }], missing: [] }
     if (path.endsWith('/steps')) return { steps }
     return { ...jobs.find(({ id }) => path.endsWith(id)), state: 'created', retry_limit: 3, expire_in: '900s' }
   }

@@ -98,7 +98,11 @@ class World {
     this.activity.push(route)
     if (route === 'fail' && request.jobs[0].departed) this.departure = request.jobs[0].output.message
     if (route !== 'sampleWaiting') return JSON.parse(JSON.stringify(this.server.respond(route, request)))
-    return { jobs: [{ queue: 'q', id: 'job', workflow: WORKFLOW }], workflows: [{ ...WORKFLOW, waiting_count: 1 }] }
+    return {
+      jobs: [{ queue: 'q', id: 'job', workflow: WORKFLOW }],
+      workflows: [{ ...WORKFLOW, waiting_count: 1 }],
+      missing: []
+    }
   }
 
   #changedCall(job, statement, site, change) {
