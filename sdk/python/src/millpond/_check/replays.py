@@ -16,7 +16,7 @@ from .threads import SharedLoop, start
 
 # It covers the wait for a slow branch.
 _TIMEOUT = 60.0
-# Only so many replays are younger than the head start. That spares the application's database, and lets waits overlap.
+# The maximum number of replays that started within _HEAD_START. It limits the load on the application's database.
 _STARTING_MAX = 8
 _HEAD_START = 0.2
 _POLL_INTERVAL = 0.005
