@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Millpond } from 'millpond'
 
+import { intercept } from '../dist/http/recording.js'
 import { fakeConnection, manualClock } from './support/clock.mjs'
 
 const clock = manualClock()
@@ -22,8 +23,8 @@ async function checkIn(durationMs, count, handler) {
     if (path.endsWith('/steps')) return { steps }
     return { ...jobs.find(({ id }) => path.endsWith(id)), state: 'created', retry_limit: 3, expire_in: '900s' }
   }
-  const app = Millpond.over(fakeConnection(respond))
-  app.workflow('checkout', handler)
+  const app = Millpond.over(fakeConnection((method, path) => intercept(method, path) ?? respond(method, path)))
+  app.workflow('checkout', (input, job) => handler(input, job, app))
   let report
   void app.checkWaitingJobs().then((result) => (report = result))
   await clock.advance(durationMs - 1)
@@ -44,6 +45,21 @@ test('200 departing jobs take one grace period in all', async () => {
 test('a departure quotes the error that the handler threw instead', async () => {
   const [message] = await checkIn(10_000, 1, () => Promise.reject(new Error('no DATABASE_URL')))
   assert.match(message, /never asks for: the handler threw \(no DATABASE_URL\)$/)
+})
+
+test('a departure that can come from the response to a dropped write is unreadable', async () => {
+  const [message] = await checkIn(10_000, 1, async (_, job, app) => {
+    if ((await app.jobQueue('mail').purge()) >= 0) await job.step('take-payment', () => {})
+  })
+  assert.match(message, /^unreadable .* POST \/jobQueues\/mail:purge, .*make that call inside a step$/)
+})
+
+test('a dropped send, signal or pause does not hide a departure', async () => {
+  const [message] = await checkIn(10_000, 1, async (_, job, app) => {
+    const mail = app.jobQueue('mail')
+    await Promise.all([mail.send({}), mail.sendSignal(job.id, 'sent'), mail.pause(), mail.resume()])
+  })
+  assert.match(message, /^departure /)
 })
 
 test('a handler that hangs outside its steps is reported after a minute', async () => {

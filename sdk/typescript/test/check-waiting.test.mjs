@@ -5,7 +5,8 @@ import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { readdirSync } from 'node:fs'
 import { after, before, describe, test } from 'node:test'
-import { Millpond } from 'millpond'
+import { Millpond, RetryAfterError, SnoozeError, TerminalError } from 'millpond'
+import { Millpond as Edge } from 'millpond/edge'
 import { PgBoss } from 'millpond/pg-boss'
 import { z } from 'zod'
 
@@ -66,7 +67,7 @@ describe('checkWaitingJobs', { concurrency: true }, () => {
       waiting: 3,
       problems: [],
       sampling:
-        'Sampled 2 of 3 waiting jobs, in turns and oldest first, from 1 of 1 workflow, 1 of 1 version and ' +
+        'Sampled 2 of 3 waiting jobs, in turns, from 1 of 1 workflow, 1 of 1 version and ' +
         '1 of 1 position (numbers of stored steps).'
     })
   })
@@ -131,6 +132,73 @@ describe('checkWaitingJobs', { concurrency: true }, () => {
       problems.map(({ kind, step }) => [kind, step]),
       [['refused', 'charge']]
     )
+  })
+
+  test('it reports an error that the code throws after asking for every stored step', async (t) => {
+    const declining = (fail) => async (_, job) => {
+      const charge = job.step('charge', () => Promise.reject(new Error('declined')), { retries: 0 })
+      const declined = await charge.catch((error) => error)
+      await Promise.all([job.receiveSignal('shipped'), fail && Promise.reject(fail(declined))])
+    }
+    const { name, check } = await leaveWaiting(t, { handler: declining(), inputs: [1, 2] })
+    const checkWith = async (fail, options) =>
+      messagesOf(await check((app) => app.workflow(name, declining(fail)), options))
+    const start = `error ${name}: 2 jobs would fail, because the code throws`
+    assert.deepEqual(await checkWith(() => new TypeError('no plan')), [`${start} (TypeError: no plan)`])
+    assert.deepEqual(await checkWith(() => undefined), [`${start} (undefined: undefined)`])
+    for (const intended of [
+      (declined) => declined,
+      (cause) => new Error('outer', { cause: new Error('inner', { cause }) }),
+      () => new TerminalError('out of stock'),
+      () => new SnoozeError({ delayMs: 1 }),
+      () => new RetryAfterError('busy', { delayMs: 1 })
+    ]) {
+      assert.deepEqual(await checkWith(intended), [])
+    }
+  })
+
+  test('with a codec, it does not quote the message of an error', async (t) => {
+    const codec = codecOf('current')
+    const handler = (_, job) => job.receiveSignal('shipped')
+    const { name, check } = await leaveWaiting(t, { handler, codec, inputs: ['secret'] })
+    const throwing = (input, job) => Promise.all([handler(input, job), Promise.reject(new RangeError(input))])
+    assert.deepEqual(messagesOf(await check((app) => app.workflow(name, throwing), { codec })), [
+      `error ${name}: 1 job would fail, because the code throws (RangeError)`
+    ])
+  })
+
+  test('code that throws for want of the response to a dropped write is unreadable', async (t) => {
+    const handler = (_, job) => job.receiveSignal('shipped')
+    const { name, check } = await leaveWaiting(t, { handler, inputs: [true, false] })
+    const declare = (app) =>
+      app.workflow(name, async (purges, job) => {
+        const count = purges ? await app.jobQueue('mail').purge() : undefined
+        await Promise.all([handler(purges, job), Promise.resolve().then(() => count.toFixed())])
+      })
+    const { problems } = await check(declare)
+    assert.deepEqual(problems.map(({ kind, count }) => `${kind} ${count}`).sort(), ['error 1', 'unreadable 1'])
+  })
+
+  test('a client from millpond/edge can read during a check, and writes only outside it', async (t) => {
+    const { name, check, handles } = await leaveWaiting(t)
+    const proxy = await startProxy(t, server.url)
+    const edge = new Edge({ url: proxy.url, apiKey: server.adminKey })
+    const mail = edge.task(`${name}-mail`)
+    const seen = []
+    const handler = async (_, job) => {
+      const own = edge.task(name).job(job.id)
+      await own.sendSignal('shipped')
+      await edge.limit('mail', { max: 1, perMs: 1000 }).ensure()
+      seen.push((await mail.enqueue()).created, await own.cancel(), (await own.get()).id)
+      await payAndWait(_, job)
+    }
+    assert.deepEqual(messagesOf(await check((app) => app.workflow(name, handler))), [])
+    assert.deepEqual(seen, [true, false, handles[0].id])
+    assert.deepEqual(
+      proxy.requests.filter(({ body }) => body),
+      []
+    )
+    assert.equal((await (await mail.enqueue()).get()).state, 'created')
   })
 
   test('it decodes with the codec, and reports a job that it cannot read', async (t) => {
@@ -211,6 +279,15 @@ describe('checkWaitingJobs', { concurrency: true }, () => {
     }
     assert.deepEqual(messagesOf(await check((app) => app.workflow(name, handler))), [])
     assert.deepEqual(errors, ['SuspendedError'])
+  })
+
+  test('an error that replaces the rejection of job.complete is not reported', async (t) => {
+    const { name, check } = await leaveWaiting(t, { handler: (_, job) => job.receiveSignal('shipped') })
+    const handler = async (_, job) => {
+      void job.receiveSignal('shipped')
+      await job.complete().catch(() => Promise.reject(new Error('rolled back')))
+    }
+    assert.deepEqual(messagesOf(await check((app) => app.workflow(name, handler))), [])
   })
 
   test('a job that has ended since it was sampled is not counted', async (t) => {

@@ -3,9 +3,11 @@
 import type { ConnectOptions } from '../base/connect-options.js'
 import { invalidField, refuseUnknown } from '../base/errors.js'
 import type { Codec } from '../codec/envelope.js'
+import { enclosingCheck } from '../http/check-hook.js'
 import { checkCodec, withCodec } from '../http/codec-connection.js'
+import type { Method } from '../http/exchange.js'
 import { FetchTransport } from '../http/fetch-transport.js'
-import { HttpConnection, type Connection } from '../http/http-connection.js'
+import { HttpConnection, type Connection, type RequestOptions } from '../http/http-connection.js'
 import { checkApiKey, checkConnectOptions, checkFetchable, parseUrl } from '../http/options.js'
 import type { Cost } from '../tasks/cost.js'
 import type { Limit } from '../tasks/limit.js'
@@ -29,6 +31,13 @@ export interface ClientOptions extends Pick<ConnectOptions, 'environment' | 'req
   onWarning?: ConnectOptions['onWarning']
 }
 
+/** Drops its writes during a check of waiting jobs. */
+class EdgeConnection extends HttpConnection {
+  override request<T>(method: Method, path: string, options?: RequestOptions): Promise<T> {
+    return enclosingCheck()?.intercept<T>(method, path) ?? super.request(method, path, options)
+  }
+}
+
 export class Millpond {
   readonly #connection: Connection
   readonly #settings = new Map<string, SendSettings>()
@@ -45,7 +54,7 @@ export class Millpond {
     const onWarning = options.onWarning ?? ((message: string) => console.warn(message))
     const base = pathname.replace(/\/+$/, '')
     const settings = { ...options, onWarning }
-    this.#connection = withCodec(new HttpConnection(new FetchTransport(origin), base, settings), settings)
+    this.#connection = withCodec(new EdgeConnection(new FetchTransport(origin), base, settings), settings)
     this.#queues = new SenderQueues(this.#connection, (name) => this.#settings.get(name))
   }
 

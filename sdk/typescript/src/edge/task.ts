@@ -2,6 +2,7 @@
 
 import { MillpondError } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
+import { enclosingCheck } from '../http/check-hook.js'
 import type { Connection } from '../http/connection.js'
 import { costOf, type CostOptions } from '../tasks/cost.js'
 import { JobHandle, type Sent } from '../tasks/handle.js'
@@ -63,6 +64,8 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     if (cost && options.cost === undefined) options.cost = costOf(cost, schema ? parsed : JSON.parse(text), wording)
     const excess = this.#queues.excessCost(this.name)
     if (excess) options.cost ??= excess
+    const dropped = enclosingCheck()?.record(this.name, options)
+    if (dropped) return this.#handle(dropped)
     const send = () => this.#queue.send(JSON.parse(text), options)
     return this.#handle(await this.#queues.sendTo([this.name, ...linkedQueues(options)], send))
   }

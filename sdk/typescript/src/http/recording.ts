@@ -6,6 +6,7 @@ import { MillpondError } from '../base/errors.js'
 import { canonicalJobId, newJobId } from '../base/ids.js'
 import { toWire } from '../wire/convert.js'
 import type { FlowJob } from '../wire/types.js'
+import { setCheckLookup } from './check-hook.js'
 
 /** A send as the handler made it, before any middleware. */
 export interface RecordedSend {
@@ -21,7 +22,16 @@ const NOT_OPTIONS = ['data', 'queue', 'db', 'requestTimeoutMs']
 /** The POST routes that only read. */
 const READS = /:(find|follow|sampleWaiting)$/
 
-const recording = new AsyncLocalStorage<RecordedSend[] | 'read_only'>()
+/** The writes whose response has nothing on which a workflow would depend. */
+const ONE_WAY = /:(declare|signal|pause)$|^\/queues\/[^/]+:resume$/
+
+/** @internal */
+export interface DroppedWrites {
+  /** The first request whose made-up response can differ from the server's. */
+  first?: string
+}
+
+const recording = new AsyncLocalStorage<RecordedSend[] | DroppedWrites>()
 
 /** @internal */
 export function recordSends<Result>(sent: RecordedSend[], run: () => Result): Result {
@@ -29,13 +39,14 @@ export function recordSends<Result>(sent: RecordedSend[], run: () => Result): Re
 }
 
 /** @internal Lets only the reads of `run`, and of all that it starts, reach a server. */
-export function withoutWrites<Result>(run: () => Result): Result {
-  return recording.run('read_only', run)
+export function withoutWrites<Result>(run: () => Result, dropped: DroppedWrites = {}): Result {
+  setCheckLookup(() => (isReadOnly() ? { record, intercept } : undefined))
+  return recording.run(dropped, run)
 }
 
 /** @internal */
 export function isReadOnly(): boolean {
-  return recording.getStore() === 'read_only'
+  return isRecording() && !Array.isArray(recording.getStore())
 }
 
 /** @internal Returns whether sends go to `record`. */
@@ -55,10 +66,13 @@ export function record(queue: string, job: { id?: string; data?: unknown }): { c
 
 /** @internal Returns the outcome of a request that is not a send, unless it may reach the server. */
 export function intercept<Response>(method: string, path: string): Promise<Response> | undefined {
-  if (!isRecording()) return undefined
-  if (isReadOnly()) {
+  const store = recording.getStore()
+  if (!store) return undefined
+  if (!Array.isArray(store)) {
+    if (method === 'GET' || READS.test(path)) return undefined
+    if (!ONE_WAY.test(path)) store.first ??= `${method} ${path}`
     // A write affects no job. Its error would take the handler off its usual path.
-    return method === 'GET' || READS.test(path) ? undefined : Promise.resolve({ ids: [], jobs: [] } as Response)
+    return Promise.resolve({ ids: [], jobs: [] } as Response)
   }
   const message = `task.run with sent reaches no server, but the handler needs ${method} ${path}`
   return Promise.reject(new MillpondError('invalid_state', `${message}: stub its step, or use a TestServer`))

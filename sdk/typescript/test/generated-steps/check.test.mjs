@@ -18,7 +18,7 @@ import { MemoryServer } from './memory-server.mjs'
 const WORKFLOW = { name: 'q', version: 1 }
 const QUERY_MS_MAX = 300
 const changes = fc.record({
-  type: fc.constantFrom('none', 'rename', 'add', 'remove', 'children'),
+  type: fc.constantFrom('none', 'rename', 'add', 'remove', 'children', 'throw'),
   at: fc.nat(),
   waits: fc.nat(3)
 })
@@ -33,6 +33,8 @@ class World {
   activity = []
   /** The message of the last run's departure. */
   departure
+  /** Whether the last run has failed with the error that a release added. */
+  hasThrown = false
   #signalled = new Set()
   #runs = 0
 
@@ -97,6 +99,7 @@ class World {
     const request = json ? JSON.parse(json) : (body ?? { ...query, number: path.split('/').at(-2) })
     this.activity.push(route)
     if (route === 'fail' && request.jobs[0].departed) this.departure = request.jobs[0].output.message
+    if (route === 'fail') this.hasThrown = request.jobs[0].output.message === 'a new bug'
     if (route !== 'sampleWaiting') return JSON.parse(JSON.stringify(this.server.respond(route, request)))
     return {
       jobs: [{ queue: 'q', id: 'job', workflow: WORKFLOW }],
@@ -110,6 +113,7 @@ class World {
     const call = (name = site, fields) => this.#call(job, { ...statement, ...fields }, name)
     if (change === 'rename') return call(`${site} renamed`)
     if (change === 'add') return job.step('added', () => void this.activity.push('added')).then(() => call())
+    if (change === 'throw') return Promise.all([call(), Promise.reject(new Error('a new bug'))])
     if (change === 'remove') return Promise.resolve()
     if (change === 'children') return call(site, { children: [...statement.children, { ms: 0 }] })
     return call()
@@ -141,7 +145,7 @@ class World {
   }
 }
 
-/** Returns whether the check has reported the job, or nothing if the job never waits. */
+/** Returns the kind of the job's problem, `sound`, or nothing if the job never waits. */
 async function checkAndResume(given, { type, at, waits }) {
   let world
   // A job that ends too early is run again, up to its last wait.
@@ -154,14 +158,16 @@ async function checkAndResume(given, { type, at, waits }) {
   const { checked, problems } = await world.check(app)
   await world.runOnce(app)
   assert.equal(checked, 1)
+  // A run can also reach the error after the last stored outcome, where a check stops.
+  const isError = world.hasThrown && problems.length > 0
   assert.deepEqual(
     problems.map(({ kind }) => kind),
-    world.departure ? ['departure'] : [],
+    world.departure ? ['departure'] : isError ? ['error'] : [],
     world.departure ?? problems[0]?.message
   )
   if (world.departure) assert.ok(world.departure.includes(JSON.stringify(problems[0].step)), world.departure)
   if (type === 'none') assert.equal(world.departure, undefined)
-  return problems.length > 0
+  return problems[0]?.kind ?? 'sound'
 }
 
 async function runUntilWaiting(given, runs) {
@@ -177,12 +183,12 @@ async function runUntilWaiting(given, runs) {
   return world
 }
 
-test('a check reports a job exactly when resuming it departs, and changes nothing', async () => {
+test('a check reports a job exactly when resuming it departs, or for an error that it throws, and changes nothing', async () => {
   const { MILLPOND_TEST_HANDLERS = 150, MILLPOND_TEST_SEED = 1 } = process.env
   const verdicts = new Set()
   const property = fc.asyncProperty(cases, changes, async (given, change) => {
     verdicts.add(await checkAndResume(given, change))
   })
   await fc.assert(property, { numRuns: Number(MILLPOND_TEST_HANDLERS), seed: Number(MILLPOND_TEST_SEED) })
-  assert.ok(verdicts.has(true) && verdicts.has(false))
+  assert.ok(['departure', 'error', 'sound'].every((verdict) => verdicts.has(verdict)))
 })

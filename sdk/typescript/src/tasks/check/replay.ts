@@ -1,7 +1,9 @@
 /** Replays one waiting job as a worker would resume it, and returns what would stop it. */
 
 import { until } from '../../base/clock.js'
-import { isObject, messageOf } from '../../base/errors.js'
+import { isObject, messageOf, TerminalError } from '../../base/errors.js'
+import { isError, redactText } from '../../base/stored-error.js'
+import { isTransient } from '../../http/connection.js'
 import { readOutcomes } from '../../queues/calls/requests.js'
 import { decodingErrorOf, type WorkContext } from '../../queues/handler.js'
 import { JobBatch } from '../../queues/job-batches/handle.js'
@@ -9,8 +11,9 @@ import { readParentOutputs } from '../../queues/relatives.js'
 import { failureOf } from '../../wire/failure.js'
 import { jobPath } from '../../wire/paths.js'
 import type { ActiveJob, Job } from '../../wire/types.js'
+import { RetryAfterError, SnoozeError } from '../../worker/delays.js'
 import type { Session } from '../../worker/session.js'
-import { diagnosisOf, type Diagnosis } from '../../worker/steps/errors.js'
+import { diagnosisOf, SuspendedError, type Diagnosis } from '../../worker/steps/errors.js'
 import { HandlerSteps } from '../../worker/steps/handler-steps.js'
 import { checkJournalDecoded } from '../../worker/steps/journal.js'
 import { ReadOnlyJournal } from '../../worker/steps/read-only.js'
@@ -20,8 +23,11 @@ import type { Task } from '../task.js'
 /** The time for a replay, beyond twice that for which the job is known to linger. It covers the grace of a departure. */
 const REPLAY_TIMEOUT_MS = 60_000
 
+/** The errors with which a workflow ends or postpones its job on purpose. */
+const INTENDED = [TerminalError, RetryAfterError, SnoozeError, SuspendedError]
+
 export interface Finding {
-  cause: Diagnosis['cause'] | 'input' | 'undeclared' | 'lower_version' | 'task' | 'unreadable'
+  cause: Diagnosis['cause'] | 'input' | 'undeclared' | 'lower_version' | 'task' | 'error' | 'unreadable'
   step?: string | undefined
   /** The message of the error behind it. */
   detail?: string | undefined
@@ -49,7 +55,7 @@ export async function replay(session: Session, task: Task<never>, read: Job): Pr
     journal.throwIfEnded()
     return undefined
   } catch (error) {
-    return error === journal.replayEnd ? undefined : findingOf(error)
+    return error === journal.replayEnd ? thrownBy(steps, journal) : findingOf(error, journal)
   } finally {
     journal.decide(journal.replayEnd)
     steps.halt(journal.replayEnd)
@@ -93,16 +99,29 @@ function contextOf(session: Session, journal: ReadOnlyJournal, steps: HandlerSte
     // It rejects, so that the application rolls its own writes back.
     async complete() {
       await steps.untilAllAsked()
+      journal.abort(replayEnd)
       throw replayEnd
     }
   }
 }
 
+/** Returns the error of a workflow that has asked for every stored step. Rethrows an outage. */
+function thrownBy({ ownError }: HandlerSteps, { signal, hidesValues }: ReadOnlyJournal): Finding | undefined {
+  // After an abort, the error can be a reaction to the check itself.
+  if (!ownError || signal.aborted) return undefined
+  const { reason } = ownError
+  if (INTENDED.some((type) => reason instanceof type)) return undefined
+  if (isTransient(reason)) throw reason
+  const name = isError(reason) ? reason.name : typeof reason
+  return { cause: 'error', detail: hidesValues ? name : `${name}: ${redactText(messageOf(reason))}` }
+}
+
 /** Rethrows an error that is neither a departure nor a refusal. */
-function findingOf(error: unknown): Finding {
+function findingOf(error: unknown, { hidesValues }: ReadOnlyJournal): Finding {
   const diagnosis = diagnosisOf(error)
   if (!diagnosis) throw error
   const { cause, step, thrown } = diagnosis
   if (cause === 'refusal') return { cause, step, detail: messageOf(error) }
-  return { cause, step, detail: thrown === undefined ? undefined : `the handler threw (${thrown})` }
+  if (thrown === undefined) return { cause, step }
+  return { cause, step, detail: `the handler threw${hidesValues ? '' : ` (${redactText(thrown)})`}` }
 }

@@ -3,7 +3,7 @@
 import { checkInteger, hasCode, invalidField, isQueueGone, messageOf, refuseUnknown } from '../../base/errors.js'
 import { call } from '../../http/api.js'
 import { isTransient } from '../../http/connection.js'
-import { withoutWrites } from '../../http/recording.js'
+import { withoutWrites, type DroppedWrites } from '../../http/recording.js'
 import { rethrowUnsupported } from '../../http/server.js'
 import { jobPath } from '../../wire/paths.js'
 import type { Job, JobAddress, WorkflowVersion } from '../../wire/types.js'
@@ -38,9 +38,9 @@ export interface CheckProblem {
   /**
    * `departure`: the code does not repeat a stored step, or a call's children. `input`: the schema refuses the input.
    * `undeclared`: no handler has the workflow in that version. `refused`: the replay breaks a rule of workflows.
-   * `unreadable`: the job cannot be read, decoded or replayed.
+   * `error`: the code throws an error of its own outside a step. `unreadable`: the job cannot be read, decoded or replayed.
    */
-  kind: 'departure' | 'input' | 'undeclared' | 'refused' | 'unreadable'
+  kind: 'departure' | 'input' | 'undeclared' | 'refused' | 'error' | 'unreadable'
   step?: string
   count: number
   /** The IDs of the jobs. */
@@ -76,8 +76,12 @@ const CAUSES: Record<Finding['cause'], [CheckProblem['kind'], (step: string) => 
   lower_version: ['undeclared', () => 'started with a higher version than this code declares'],
   task: ['undeclared', () => 'started as a workflow, which this code declares as a task'],
   refusal: ['refused', () => 'would fail'],
+  error: ['error', () => 'would fail, because the code throws'],
   unreadable: ['unreadable', () => 'could not be read or replayed']
 }
+
+/** The causes that the made-up response to a dropped write can bring about. */
+const PATH_DEPENDENT: Finding['cause'][] = ['missing_step', 'other_children', 'refusal', 'error']
 
 /** @internal */
 export async function checkWaitingJobs(registry: Registry, options: CheckOptions): Promise<CheckReport> {
@@ -128,7 +132,11 @@ async function findingOn({ session, tasks }: Registry, job: Job): Promise<Findin
   if (!task?.hasHandler || task.name !== (job.workflow?.name ?? task.name)) return { cause: 'undeclared' }
   if (!task.workflow) return { cause: 'task' }
   if (task.workflow.version < (job.workflow?.version ?? 0)) return { cause: 'lower_version' }
-  return replay(session, task, job)
+  const dropped: DroppedWrites = {}
+  const finding = await withoutWrites(() => replay(session, task, job), dropped)
+  if (!finding || !dropped.first || !PATH_DEPENDENT.includes(finding.cause)) return finding
+  const problem = `the code may need the response to ${dropped.first}, which a check does not send`
+  return { cause: 'unreadable', detail: `${problem}; make that call inside a step` }
 }
 
 /** Rethrows an outage, which says nothing about the release. */
@@ -149,8 +157,8 @@ function problemsOf(sampled: Sampled[], verdicts: Verdict[]): CheckProblem[] {
   }
   const problems = [...groups.values()].map(({ workflow, queue, cause, step, detail, jobs }) => {
     const [kind, predicate] = CAUSES[cause]
-    const parts = [workflow, `${counted(jobs.length, 'job')} ${predicate(JSON.stringify(step))}`, detail]
-    const message = parts.filter(Boolean).join(': ')
+    const quote = detail && (cause === 'error' ? ` (${detail})` : `: ${detail}`)
+    const message = `${workflow}: ${counted(jobs.length, 'job')} ${predicate(JSON.stringify(step))}${quote ?? ''}`
     return { workflow, queue, kind, ...(step !== undefined && { step }), count: jobs.length, jobs, message }
   })
   return problems.sort((a, b) => b.count - a.count)
@@ -160,7 +168,7 @@ function describe({ jobs, workflows, positionCount, sampledPositionCount, missin
   const covered = workflows.filter(({ sampledCount }) => sampledCount > 0)
   const countNames = (all: Sample['workflows']) => new Set(all.map(({ queue, name }) => `${queue}/${name}`)).size
   return (
-    `Sampled ${jobs.length} of ${counted(waiting, 'waiting job')}, in turns and oldest first, from ` +
+    `Sampled ${jobs.length} of ${counted(waiting, 'waiting job')}, in turns, from ` +
     `${countNames(covered)} of ${counted(countNames(workflows), 'workflow')}, ` +
     `${covered.length} of ${counted(workflows.length, 'version')} and ` +
     `${sampledPositionCount} of ${counted(positionCount, 'position')} (numbers of stored steps).` +

@@ -97,6 +97,13 @@ export class HandlerSteps {
     return this.#parts?.runner.state.name === 'suspended'
   }
 
+  /** What the handler has thrown, unless that passes on the error of a step, wait or call. */
+  get ownError(): { reason: unknown } | undefined {
+    const runner = this.#parts?.runner
+    const ending = runner?.ending
+    return ending?.status === 'rejected' && runner?.rules.passedOn(ending.reason).length === 0 ? ending : undefined
+  }
+
   /** Applies a task's options. It must precede the handler's first call. */
   configure(settings: StepSettings | undefined): void {
     this.#settings = settings
