@@ -1,5 +1,6 @@
 """Stops a generated workflow where it waits, deploys a change, and compares the check's finding with a real run."""
 
+import asyncio
 from copy import deepcopy
 
 from generated_handlers import Step
@@ -7,8 +8,13 @@ from generated_runs import RUNS_MAX
 from generated_workflows import WorkflowWorld
 
 from millpond._check.findings import finding_of
+from millpond._errors import leaves
 
-CHANGES = ("none", "renamed", "added", "removed", "children")
+CHANGES = ("none", "renamed", "added", "removed", "children", "raising")
+
+
+async def fail():
+    raise NotImplementedError("a bug of the release")
 
 
 class CheckedWorld(WorkflowWorld):
@@ -68,15 +74,23 @@ class CheckedWorld(WorkflowWorld):
         self.is_checking = False
         self.begin_run()
         has_departed = "departed" in self.execute().fields
-        assert bool(finding) == has_departed, (self.change, self.site, finding, self.execution.error)
+        error = self.execution.error
+        is_departure = finding is not None and finding.cause not in ("error", "refusal")
+        assert is_departure == has_departed, (self.change, self.site, finding, error)
         assert not (finding and self.change == "none"), finding
-        if finding:
-            assert (finding.cause, finding.step) == self.execution.error._departure, finding
+        if is_departure:
+            assert (finding.cause, finding.step) == error._departure, finding
+        elif finding and finding.cause == "refusal":
+            assert finding.detail == str(error), finding
+        elif finding:
+            assert any(isinstance(each, NotImplementedError) for each in leaves(error)), (finding, error)
 
     async def evaluate(self, node, site):
         if site == self.site and self.change == "added":
             await self.step(Step(None), "added")
-        if site != self.site or self.change != "removed":
+        if site == self.site and self.change == "raising" and self.scenario.is_async:
+            await asyncio.gather(super().evaluate(node, site), fail())
+        elif site != self.site or self.change != "removed":
             await super().evaluate(node, site)
 
     async def call(self, target, method, name, *args, **options):

@@ -13,7 +13,7 @@ import pytest
 from sample_codec import Scrambler
 from support import WAIT, SecuredServer, eventually
 
-from millpond import CheckProblem, Millpond, MillpondError, current_workflow
+from millpond import CheckProblem, Millpond, MillpondError, RetryAfterError, TerminalError, current_workflow
 from millpond._operation import run
 from millpond._tasks.execution import FETCH_FIELDS, Execution, settle_request
 
@@ -92,7 +92,7 @@ def test_problems_are_grouped_by_workflow_kind_and_step(app, release):
     for name, text in [("gone", "pass queues"), ("demoted", "as a task"), ("raising", "raised ZeroDivisionError")]:
         assert text in messages[name]
     assert (report.checked, report.waiting) == (10, 10)
-    assert report.sampling.startswith("Sampled 10 of 10 waiting jobs, in turns and oldest first, from 9 of 9 workflows")
+    assert report.sampling.startswith("Sampled 10 of 10 waiting jobs, in turns, from 9 of 9 workflows")
     assert [(handle.get(), handle.steps()) for handle in handles] == before
     assert found(asyncio.run(release.acheck_waiting_jobs(queues=["old"]))) == [("moved", "undeclared", None, 1)]
     assert release.check_waiting_jobs(sample=3).checked == 3
@@ -108,6 +108,93 @@ def test_refusals_at_different_steps_are_separate_problems(app, release):
     work(app)
     release.workflow(name="order")(lambda name: [current_workflow().step(name, pytest.fail) for _ in range(2)])
     assert found(release.check_waiting_jobs()) == [("order", "refused", "pack", 1), ("order", "refused", "pay", 1)]
+
+
+def test_an_error_of_the_code_after_the_stored_steps_is_a_problem(app, release):
+    handles = start(app, "checkout", "checkout", "grouped", "purging")
+
+    async def fail():
+        raise KeyError("days")
+
+    async def purge():
+        await release.job_queue("default").apurge(["created"])
+
+    async def beside_the_wait(name):
+        job = current_workflow()
+        await job.astep("pay", pytest.fail)
+        await asyncio.gather(job.areceive_signal("go"), purge() if name == "purging" else fail())
+
+    release.workflow(name="checkout")(beside_the_wait)
+    release.workflow(name="purging")(beside_the_wait)
+
+    @release.workflow(name="grouped")
+    async def grouped(_):
+        await current_workflow().astep("pay", pytest.fail)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(fail())
+            await current_workflow().areceive_signal("go")
+
+    report = release.check_waiting_jobs()
+    assert found(report) == [
+        ("checkout", "error", None, 2),
+        ("grouped", "error", None, 1),
+        ("purging", "unreadable", None, 1),
+    ]
+    message = "checkout: 2 jobs would fail, because the code raises (KeyError: 'days')"
+    ids = [handle.id for handle in handles[:2]]
+    assert report.problems[0] == CheckProblem("checkout", "default", "error", None, 2, ids, message)
+
+
+def test_a_stored_failure_or_a_chosen_outcome_is_no_error_of_the_code(app, release):
+    def declare(app, error_of=None):
+        async def end(stored):
+            if error_of:
+                raise error_of(stored)
+
+        @app.workflow(name="order", retry_limit=0)
+        async def order():
+            job = current_workflow()
+            [stored] = await asyncio.gather(job.astep("pay", lambda: 1 / 0), return_exceptions=True)
+            await job.astep("refund", int)
+            await asyncio.gather(job.areceive_signal("go"), end(stored))
+
+        return order
+
+    def chained(cause=None, context=None):
+        error = KeyError()
+        error.__cause__, error.__context__ = cause, context
+        return error
+
+    def check(error_of):
+        release._registry.tasks.clear()
+        declare(release, error_of)
+        return [each.kind for each in release.check_waiting_jobs().problems]
+
+    declare(app).enqueue()
+    work(app)
+    assert check(lambda stored: stored) == []
+    assert check(lambda stored: ExceptionGroup("", [stored])) == []
+    assert check(lambda stored: chained(cause=stored)) == []
+    assert check(lambda stored: chained(cause=ValueError(), context=chained(context=stored))) == []
+    assert check(lambda _: ExceptionGroup("", [TerminalError()])) == []
+    assert check(lambda _: RetryAfterError("later", delay=1)) == []
+    assert check(lambda _: ZeroDivisionError("division by zero")) == ["error"]
+
+
+def test_an_error_of_the_code_hides_values_under_a_codec(server):
+    with Millpond(url=server.url, codec=Scrambler()) as app, Millpond(url=server.url, codec=Scrambler()) as release:
+        start(app, "order")
+
+        @release.workflow(name="order")
+        async def order(_):
+            async def fail():
+                RetryAfterError("later", delay="private")
+
+            await current_workflow().astep("pay", pytest.fail)
+            await asyncio.gather(current_workflow().areceive_signal("go"), fail())
+
+        [problem] = release.check_waiting_jobs().problems
+    assert problem.kind == "error" and "delay has an invalid value" in problem.message
 
 
 def test_stored_children_signals_and_results_are_compared(app, release):

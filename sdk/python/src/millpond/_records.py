@@ -11,7 +11,7 @@ JobStateFilter: TypeAlias = JobState | Literal["ready", "deferred", "blocked"]
 """A job's state, or what a `created` or `retry` job waits for: a worker, its start time or a parent."""
 JobOrder: TypeAlias = Literal["oldest", "newest", "last_finished"]
 """`oldest` and `newest` go by creation. `last_finished` lists only finished jobs, the latest to finish first."""
-CheckKind: TypeAlias = Literal["departure", "input", "undeclared", "refused", "unreadable"]
+CheckKind: TypeAlias = Literal["departure", "input", "undeclared", "refused", "error", "unreadable"]
 Wire: TypeAlias = dict[str, Any]
 """An object of the HTTP API."""
 

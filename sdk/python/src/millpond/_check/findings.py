@@ -1,11 +1,13 @@
 """What would stop one waiting job under this release."""
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
-from .._errors import CodecError, DepartureError, MillpondError, TerminalError, leaves
+from .._errors import CodecError, DepartureError, MillpondError, TerminalError, chosen_outcome, leaves
 from .._http.connection import is_transient
 from .._http.read_only import NoResponse
 from .._records import Wire
+from .._steps.raised import Raised
 from .._tasks.execution import Execution
 from .._tasks.registry import Registry
 from .._wire.stored_error import stored_error
@@ -53,9 +55,32 @@ def finding_of(execution: Execution) -> Finding | None:
         return unreadable(refusal) if isinstance(refusal, CodecError) else Finding("input", detail=str(refusal))
     if steps and steps.gate.verdict:
         return None if steps.gate.is_suspended else _finding_in(steps.gate.verdict, steps.gate.refused_step)
-    # Once the workflow has asked for every step, an error is the job's own.
-    is_early = not steps or steps.journal.first_missing()
-    return unreadable(execution.error) if execution.error is not None and is_early else None
+    if execution.error is None:
+        return None
+    if not steps or steps.journal.first_missing():
+        return unreadable(execution.error)
+    return _finding_after_steps(execution.error, steps.failures.raised)
+
+
+def _finding_after_steps(error: BaseException, raised: Raised) -> Finding | None:
+    """Passing on a stored failure, or choosing an outcome such as a `TerminalError`, is the job's intended path."""
+    # A TaskGroup cancels the calls beside an error, and keeps that cancellation as its context.
+    chain = [each for each in _chain(error, set()) if isinstance(each, Exception)]
+    if chosen_outcome(error) is not None or any(map(raised.call_of, chain)):
+        return None
+    for each in chain:
+        if isinstance(each, NoResponse) or (isinstance(each, MillpondError) and is_transient(each)):
+            return unreadable(each)
+    return Finding("error", detail=_describe(leaves(error)[0]))
+
+
+def _chain(error: BaseException | None, seen: set[int]) -> Iterator[BaseException]:
+    if error is not None and id(error) not in seen:
+        seen.add(id(error))
+        yield error
+        members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+        for each in (*members, error.__cause__, error.__context__):
+            yield from _chain(each, seen)
 
 
 def _finding_in(verdict: BaseException, step: str | None) -> Finding:

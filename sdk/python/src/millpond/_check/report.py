@@ -28,6 +28,7 @@ _CAUSES: dict[str, tuple[CheckKind, str]] = {
     "lower_version": ("undeclared", "started with a higher version than this code declares"),
     "task": ("undeclared", "started as a workflow, which this code declares as a task"),
     "refusal": ("refused", "would fail"),
+    "error": ("error", "would fail, because the code raises"),
     "timeout": ("unreadable", "could not be replayed in time"),
     "unreadable": ("unreadable", "could not be read or replayed"),
 }
@@ -76,7 +77,8 @@ def _problem(first: Wire, finding: Finding, ids: list[str]) -> CheckProblem:
     kind, predicate = _CAUSES[finding.cause]
     workflow = first["workflow"]["name"]
     summary = f"{counted(len(ids), 'job')} {predicate.format(step=json.dumps(finding.step, ensure_ascii=False))}"
-    message = ": ".join(filter(None, [workflow, summary, finding.detail]))
+    parts = [f"{summary} ({finding.detail})"] if kind == "error" else [summary, finding.detail]
+    message = ": ".join(filter(None, [workflow, *parts]))
     return CheckProblem(workflow, first["queue"], kind, finding.step, len(ids), ids, message)
 
 
@@ -85,7 +87,7 @@ def _describe(sample: Wire, waiting: int) -> str:
     covered = [each for each in versions if each["sampled_count"]]
     missing = f" These queues do not exist: {', '.join(sample['missing'])}." if sample["missing"] else ""
     return (
-        f"Sampled {len(sample['jobs'])} of {counted(waiting, 'waiting job')}, in turns and oldest first, from "
+        f"Sampled {len(sample['jobs'])} of {counted(waiting, 'waiting job')}, in turns, from "
         f"{_count_names(covered)} of {counted(_count_names(versions), 'workflow')}, "
         f"{len(covered)} of {counted(len(versions), 'version')} and "
         f"{sample['sampled_position_count']} of {counted(sample['position_count'], 'position')} "
