@@ -234,6 +234,14 @@ fn a_retry_starts_from_a_step_with_a_corrected_payload() {
     );
     let shown = server.run(&["job", "show", QUEUE, &id]).done();
     assert!(shown.contains(r#"retried from step "address" with a new payload"#), "{shown}");
+
+    let cancel = || server.run(&["job", "cancel", QUEUE, &id]).done();
+    cancel();
+    retry(&["--data", r#"{"$encoded":"c2VjcmV0"}"#]).done();
+    cancel();
+    let refusal = retry(&["--data", "plain"]);
+    assert!(refusal.code == Some(2) && refusal.stderr.contains("codec"), "{}", refusal.stderr);
+    assert_eq!(show(&server, &id)["data"], json!({ "$encoded": "c2VjcmV0" }));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use clap::{ArgGroup, Args};
 use millpond_client::jobs::{DiscardedStep, JobRepair, JobTarget, NewRepair};
 use serde_json::json;
+use serde_json::value::RawValue;
 
 use super::failure::failed;
 use super::{id, input};
@@ -60,6 +61,13 @@ impl Repair {
         let api = common.client()?.jobs();
         let failed = |error| failed(&format!("retry job {id} of {queue}"), &error);
         let uuid = id::uuid(&api, queue, id).await.map_err(failed)?;
+        if repair.data.as_deref().is_some_and(|data| !is_encoded(data))
+            && is_encoded(&api.get(queue, &uuid).await.map_err(failed)?.data)
+        {
+            let why = "its payload is encoded, and --data would store the new one unencoded";
+            return Err(Failure::usage(format!("cannot correct job {id} of {queue}"), why)
+                .advise("retry it with an SDK that has the application's codec"));
+        }
         let discarded = api.repair(queue, &uuid, &repair).await.map_err(failed)?;
         let ids = if self.validate_only { Vec::new() } else { vec![uuid] };
         let result = json!({ "ids": ids, "skipped_ids": [], "discarded": discarded });
@@ -78,6 +86,11 @@ impl Repair {
         let separator = if names.is_empty() { "" } else { ": " };
         format!("{verbs} {}{separator}{}", count_of(names.len() as u64, "step"), names.join(", "))
     }
+}
+
+/// Returns whether an SDK's codec has encoded a payload, or a part of it.
+fn is_encoded(payload: &RawValue) -> bool {
+    payload.get().contains(r#""$encoded":"#)
 }
 
 /// Describes a repair in a job's history.

@@ -18,7 +18,7 @@ use crate::apply::RuleResult;
 use crate::job::limits::{DATA_BYTES_MAX, JOURNAL_STEPS_MAX, REPAIRS_KEPT};
 use crate::job::model::row::is_default;
 use crate::job::request::check::check_bytes;
-use crate::job::transaction::{Job, Transaction};
+use crate::job::transaction::{Job, Tally, Transaction};
 use crate::job::{JobAction, JobId, JobOutcome, JobRow, JobState};
 use crate::outcome::Rejection;
 use crate::planted;
@@ -257,6 +257,31 @@ impl<'a> Plan<'a> {
             })
             .collect()
     }
+
+    /// Refuses to run a task's failed step again if its repeat may have completed with the same idempotency key. Only the worker
+    /// knows whether it did, and a new key could repeat an effect while the old one could return the old result.
+    fn check_keys(&self, discarded: &[DiscardedStep]) -> Result<(), Rejection> {
+        let Some(from) = self.from.filter(|_| !self.is_workflow && !self.has_new_input) else {
+            return Ok(());
+        };
+        let runs = discarded.iter().map(|each| &each.step).filter(|step| step.row.kind == StepKind::Run);
+        let failures: BTreeSet<_> = runs
+            .clone()
+            .filter(|step| step.row.state == StepState::Failed && !step.row.is_final)
+            .map(|step| (&step.row.name, step.row.occurrence + 1))
+            .collect();
+        let mut completed = runs.filter(|step| step.row.state == StepState::Completed);
+        let Some(repeat) = completed.find(|step| failures.contains(&(&step.row.name, step.row.occurrence)))
+        else {
+            return Ok(());
+        };
+        let limit = format!(
+            "step number {} or a later one, because {:?} may have completed there with the idempotency key of its \
+             earlier failure; or give the input again, which renews the keys of all discarded steps",
+            repeat.number, repeat.row.name
+        );
+        Err(Rejection::out_of_range("from_step", &from.row.name, limit))
+    }
 }
 
 fn find_step<'a>(job: &Job, steps: &'a [StepView], from: &FromStep) -> Result<&'a StepView, Rejection> {
@@ -310,6 +335,7 @@ impl Transaction<'_> {
         }
         let plan = Plan::new(job, &steps, repair)?;
         let discarded = plan.discarded();
+        plan.check_keys(&discarded)?;
         let unlisted = repair.unlisted(&discarded)?;
         if !unlisted.is_empty() && !repair.validate_only && !planted!(RepairDiscardsUnlisted) {
             return Ok(Repaired::NotListed(unlisted));
@@ -334,6 +360,8 @@ impl Transaction<'_> {
         });
         if let Some(data) = &repair.data {
             next.keep_task(data.as_deref())?;
+            // The queue's last error would otherwise outlive the job, whose message gets another ID.
+            self.tally(job.queue.queue, Tally::Deleted(job.delivery.message_id()));
             self.replace_payload(&queued, &mut next, data.as_deref())?;
         }
         self.replace(&queued, &next)?;

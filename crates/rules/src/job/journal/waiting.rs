@@ -15,8 +15,8 @@ use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobId, JobKey, JobOutcome, JobRef};
 use crate::queue::create::check_range;
 
-/// The most awaited steps that are told apart at one position. Names that contain an ID are all distinct, so the others are
-/// grouped by their first character.
+/// The most awaited steps that each get their own turn. Names that contain an ID are all distinct, so more than that are grouped
+/// by how they begin.
 const NAMES_MAX: usize = 16;
 /// The entries that a search for the next group reads, in case that is near.
 const READ_AHEAD: usize = 8;
@@ -85,6 +85,18 @@ fn first_field(text: &str) -> &str {
     text.split_inclusive(JobKey::SEPARATOR).next().unwrap_or_default()
 }
 
+/// Returns the first character of a text.
+fn first_character(text: &str) -> &str {
+    text.split_inclusive(|_| true).next().unwrap_or_default()
+}
+
+/// Returns up to `most` items, one from each list in turn.
+fn interleave<T: Clone>(lists: &[Vec<T>], most: usize) -> Vec<T> {
+    let longest = lists.iter().map(Vec::len).max().unwrap_or_default();
+    let in_turns = (0..longest).flat_map(|turn| lists.iter().filter_map(move |list| list.get(turn)));
+    in_turns.take(most).cloned().collect()
+}
+
 /// Gives each version one job in turn, until the sample is full.
 fn share_out(versions: &mut [Version], size: usize) {
     let mut left = size;
@@ -134,12 +146,14 @@ impl Transaction<'_> {
 
     fn sample_version(&mut self, version: Version) -> RuleResult<WaitingJobs> {
         let Version { queue, workflow, count, share } = version;
-        let all = self.positions_within(&positions(queue, &workflow))?;
+        let prefix = positions(queue, &workflow);
+        let all = self.branches(&prefix, first_field, usize::MAX)?;
         let chosen = spread(&all, share);
         let turns = share + 1 - chosen.len();
-        let groups = self.each(&chosen, |transaction, position| transaction.groups_at(position, turns))?;
-        let in_turns = (0..turns).flat_map(|turn| groups.iter().filter_map(move |own| own.get(turn)));
-        let found = self.take_in_turns(in_turns.cloned().collect(), share)?;
+        let groups = self
+            .each(&chosen, |transaction, position| transaction.groups_within(prefix.with(position), turns))?;
+        let ranges = interleave(&groups, share).into_iter().map(|group| group.clone()..group.end());
+        let found = self.take_in_turns(ranges.collect(), share)?;
         let jobs = self.each(found, |transaction, job| {
             let job = transaction.delivery(job.delivery)?.and_then(|row| transaction.job_of(row));
             Ok(job.map(|job| (job.row.id, job.awaited_name().map(Box::from))))
@@ -154,38 +168,42 @@ impl Transaction<'_> {
         })
     }
 
-    /// Returns what follows `prefix` in the first key after `from` that has it.
-    fn next_within(&mut self, prefix: &JobKey, from: &JobKey) -> RuleResult<Option<String>> {
-        let found = self.first(Excluded(from), &prefix.end(), READ_AHEAD)?;
-        Ok(found.map(|(key, _)| key.after(prefix).to_owned()))
-    }
-
-    /// Returns the prefixes of a version's positions.
-    fn positions_within(&mut self, version: &JobKey) -> RuleResult<Vec<JobKey>> {
-        let mut positions = Vec::new();
-        let mut from = version.clone();
-        while let Some(rest) = self.next_within(version, &from)? {
-            let position = version.with(first_field(&rest));
-            from = position.end();
-            positions.push(position);
-        }
-        Ok(positions)
-    }
-
-    /// Returns the first groups of a position's jobs, by the steps at which they wait.
-    fn groups_at(&mut self, position: &JobKey, most: usize) -> RuleResult<Vec<Range<JobKey>>> {
-        let mut groups = Vec::new();
-        let mut from = position.clone();
-        while groups.len() < most
-            && let Some(rest) = self.next_within(position, &from)?
+    /// Returns the first distinct beginnings of what follows a prefix in the keys that have it.
+    fn branches(
+        &mut self,
+        prefix: &JobKey,
+        beginning: fn(&str) -> &str,
+        most: usize,
+    ) -> RuleResult<Vec<String>> {
+        let mut branches = Vec::new();
+        let mut from = prefix.clone();
+        while branches.len() < most
+            && let Some((key, _)) = self.first(Excluded(&from), &prefix.end(), READ_AHEAD)?
         {
-            let initial: String = rest.chars().take(1).collect();
-            let end =
-                position.with(if groups.len() < NAMES_MAX { first_field(&rest) } else { &initial }).end();
-            groups.push(from..end.clone());
-            from = end;
+            let branch = beginning(key.after(prefix));
+            from = prefix.with(branch).end();
+            branches.push(branch.to_owned());
         }
-        Ok(groups)
+        Ok(branches)
+    }
+
+    /// Divides the jobs whose awaited steps begin with a prefix, and returns the prefixes of the groups in the order of their
+    /// turns. Too many names share the turns by their next character, so that a rare name is not lost among those with IDs.
+    fn groups_within(&mut self, prefix: JobKey, turns: usize) -> RuleResult<Vec<JobKey>> {
+        if turns <= 1 {
+            return Ok(vec![prefix]);
+        }
+        let names = self.branches(&prefix, first_field, NAMES_MAX + 1)?;
+        if names.len() <= NAMES_MAX {
+            return Ok(names.iter().map(|name| prefix.with(name)).collect());
+        }
+        let characters = self.branches(&prefix, first_character, turns)?;
+        let groups = self.each(&characters, |transaction, character| {
+            let is_whole_name = character.ends_with(JobKey::SEPARATOR);
+            let own_turns = if is_whole_name { 1 } else { turns / characters.len() };
+            transaction.groups_within(prefix.with(character), own_turns)
+        })?;
+        Ok(interleave(&groups, turns))
     }
 
     /// Takes the first remaining job of each group in turn. A group excludes its start.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::apply::RuleResult;
 use crate::job::limits::{DATA_BYTES_MAX, KEY_BYTES_MAX, UPDATED_MAX};
 use crate::job::request::check::{check_bytes, check_copies, check_group, check_start, check_text};
-use crate::job::transaction::{Job, Tally, Transaction};
+use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobKey, JobOutcome, JobQueueRow, Matching, NewJob, UpdateJobs};
 use crate::outcome::Rejection;
 
@@ -110,7 +110,6 @@ impl Transaction<'_> {
         data: Option<&str>,
     ) -> RuleResult<()> {
         self.erase_input(next);
-        self.tally(job.queue.queue, Tally::Deleted(job.delivery.message_id()));
         let sequence = self.allocate_sequence();
         next.edit().delivery = sequence;
         next.delivery.sequence = sequence;

@@ -293,6 +293,22 @@ async fn steps_of_released_workers_count_as_started_just_before_their_outcomes()
 }
 
 #[tokio::test]
+async fn a_tasks_failed_step_does_not_run_again_with_the_key_of_its_completed_repeat() {
+    for remedy in
+        [json!({ "from_step_number": 1 }), json!({ "from_step_number": 0, "data": 1, "discard": ["pay"] })]
+    {
+        let jobs = Jobs::with(json!({})).await;
+        let job = jobs.started_job().await;
+        jobs.store_step(&job, json!({ "name": "pay", "error": "declined", "order": 1 })).await;
+        jobs.store_step(&job, json!({ "name": "pay", "occurrence": 2, "order": 2 })).await;
+        jobs.fail_for_good(&job).await;
+        let refusal = jobs.repair(&job, json!({ "from_step_number": 0, "discard": ["pay"] })).await;
+        assert_refused(&refusal, "from_step");
+        jobs.repair(&job, remedy).await.ok();
+    }
+}
+
+#[tokio::test]
 async fn a_refused_repair_names_its_reason_and_changes_nothing() {
     let jobs = Jobs::with(json!({})).await;
     let declaration = json!({ "mode": "apply", "queues": [{ "queue": "q", "tasks": { "a": {}, "b": {} } }] });

@@ -56,11 +56,14 @@ async fn names_that_contain_an_id_neither_shrink_the_sample_nor_hide_another_ste
     for order in 0..30 {
         jobs.waiting_job(1, 0, &format!("approve-{order}")).await;
     }
-    let rare = jobs.waiting_job(1, 0, "review").await;
-    assert_eq!(jobs.sample(json!({ "size": 20 })).await["jobs"][17]["id"], rare);
+    for rare in ["approve", "approved", "audit", "review"] {
+        let id = jobs.waiting_job(1, 0, rare).await;
+        let sampled = field(&jobs.sample(json!({ "size": 16 })).await["jobs"], "id");
+        assert!(sampled.as_array().is_some_and(|ids| ids.len() == 16 && ids.contains(&id)), "{rare}");
+    }
     let all = field(&jobs.sample(json!({})).await["jobs"], "step");
     let distinct: BTreeSet<_> = all.as_array().expect("a list").iter().map(Value::as_str).collect();
-    assert_eq!((all.as_array().map(Vec::len), distinct.len()), (Some(31), 31));
+    assert_eq!((all.as_array().map(Vec::len), distinct.len()), (Some(34), 34));
 }
 
 #[tokio::test]
