@@ -3,6 +3,7 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { statSync } from 'node:fs'
 import { constants } from 'node:os'
 import { parseArgs } from 'node:util'
 
@@ -19,7 +20,7 @@ const COMMANDS_HELP = `
 Commands of the npm package:
   copy-binary     Copy the millpond binary into a build's output
   deploy          Deploy a Workers-style app (without --app)
-  dev             Run Workers-style apps or a convex/ folder locally, with their queues
+  dev             Run Workers-style apps or a convex/ folder locally; \`dev -- COMMAND\` runs your own worker
   host            Run the deployed version of a Workers-style app, or a convex/ folder
   import-pg-boss  Import the queues and waiting jobs of a pg-boss schema
   run             Run a function of a convex/ folder`
@@ -44,6 +45,19 @@ async function runCli(args: string[]): Promise<number> {
 function hasFlag(args: string[], ...flags: string[]): boolean {
   const own = args.includes('--') ? args.slice(0, args.indexOf('--')) : args
   return own.some((arg) => flags.some((flag) => arg === flag || arg.startsWith(`${flag}=`)))
+}
+
+/** Returns whether a command follows `--`. Directories there are those of apps. */
+function hasCommand(args: string[]): boolean {
+  return args.includes('--') && !args.slice(args.indexOf('--') + 1).every(isDirectory)
+}
+
+function isDirectory(path: string): boolean {
+  try {
+    return statSync(path).isDirectory()
+  } catch {
+    return false
+  }
 }
 
 /** Selects the server of a running `dev`, unless the caller selects a server or a store. */
@@ -106,7 +120,7 @@ async function run(all: string[]): Promise<number> {
     case 'deploy':
       return deploy(args)
     case 'dev':
-      return (await import('./app/dev.js')).main(args)
+      return hasCommand(args) ? runCli(all) : (await import('./app/dev.js')).main(args)
     case 'host':
       await useDevServer(args)
       return (await import('./app/host/main.js')).main(args)

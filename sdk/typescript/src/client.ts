@@ -105,7 +105,7 @@ export class Millpond {
 
   /**
    * Declares a task, which has the job queue of the same name: 1 to 255 letters, digits and `_.~-`. It sends no
-   * request. Without a handler, this process can only enqueue the task.
+   * request. Without a handler, this process can only enqueue the task, until `implement` gives it one.
    */
   task<Input = void, Output = unknown>(
     name: string,
@@ -115,7 +115,7 @@ export class Millpond {
     name: string,
     options: WithSchema<TaskOptions<InputOf<Schema>>, Schema, Signals>,
     handler?: TaskHandler<OutputOf<Schema>, Output, Signals>
-  ): Task<InputOf<Schema>, Output, Signals>
+  ): Task<InputOf<Schema>, Output, Signals, TaskHandler<OutputOf<Schema>, Output, Signals>>
   task<
     Input = void,
     Output = unknown,
@@ -138,12 +138,12 @@ export class Millpond {
   workflow<Input = void, Output = unknown>(
     name: string,
     handler: WorkflowHandler<Input, Output> & ArrivesAsJson<Input>
-  ): Task<Input, Output>
+  ): Task<Input, Output, SignalSchemas, WorkflowHandler<Input, Output>>
   workflow<Schema extends StandardSchema, Output = unknown, Signals extends SignalSchemas = SignalSchemas>(
     name: string,
     options: WithSchema<WorkflowOptions<InputOf<Schema>>, Schema, Signals>,
     handler?: WorkflowHandler<OutputOf<Schema>, Output, Signals>
-  ): Task<InputOf<Schema>, Output, Signals>
+  ): Task<InputOf<Schema>, Output, Signals, WorkflowHandler<OutputOf<Schema>, Output, Signals>>
   workflow<
     Input = void,
     Output = unknown,
@@ -153,7 +153,7 @@ export class Millpond {
     name: string,
     options?: WithoutSchema<WorkflowOptions, Input, Signals, CostInput>,
     handler?: WorkflowHandler<Input, Output, Signals> & ArrivesAsJson<Input>
-  ): Task<Input, Output, Signals>
+  ): Task<Input, Output, Signals, WorkflowHandler<Input, Output, Signals>>
   workflow(name: string, second: unknown = {}, third?: unknown): unknown {
     return this.registry.declareWorkflow(name, ...optionsAndHandler<WorkflowOptions>(second, third))
   }

@@ -35,7 +35,7 @@ export type { CheckOptions, CheckProblem, CheckReport } from './tasks/check/repo
 export type { JobHandle } from './tasks/handle.js'
 export type { TaskJob } from './tasks/job.js'
 export type { Limit } from './tasks/limit.js'
-export type { TaskInterval, TaskOptions, TaskSchedule } from './tasks/options.js'
+export type { ImplementOptions, TaskInterval, TaskOptions, TaskSchedule } from './tasks/options.js'
 export type { FlowBuilder, FlowJobOptions, JobHandles } from './tasks/prepared.js'
 export type { EnqueueOptions, PreparedJob, Task, TaskHandler } from './tasks/task.js'
 export type { TaskWorkers, WorkOptions } from './tasks/workers.js'

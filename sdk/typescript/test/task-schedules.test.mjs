@@ -14,12 +14,12 @@ const [OLD, NEW] = ['0 0 29 2 *', '0 1 29 2 *']
 const scheduleOf = async (name) => (await collect(fixture.millpond.schedules(name)))[0]
 
 /** Works tasks with these schedules. Unless `timed`, only `check` runs the checks. */
-async function start(t, schedules, { url = fixture.server.url, timed = false } = {}) {
+async function start(t, schedules, { url = fixture.server.url, timed = false, service } = {}) {
   const app = new Millpond({ url })
   t.after(() => app.close({ timeoutMs: 0 }))
   for (const [name, schedule] of Object.entries(schedules)) app.task(name, { schedule }, () => {})
   const { mock } = t.mock.method(TaskSchedules.prototype, 'watch', timed ? undefined : () => {}, { times: 1 })
-  const workers = await app.work()
+  const workers = await app.work({ service })
   mock.restore()
   const { id } = app.registry.session.watchers.fetcher.worker
   const isConnected = async () =>
@@ -100,6 +100,87 @@ test('a running worker restores its schedule by itself', async (t) => {
   await start(t, { timed: NEW }, { timed: true })
   await fixture.millpond.jobQueue('timed').unschedule('timed')
   await eventually('the schedule is back', () => scheduleOf('timed'))
+})
+
+/** Runs a draining worker of tasks with these schedules. */
+async function drain(schedules, service) {
+  const app = new Millpond({ url: fixture.server.url })
+  for (const [name, schedule] of Object.entries(schedules)) app.task(name, { schedule }, () => {})
+  await app.work({ drain: true, service })
+  const { id } = app.registry.session.watchers.fetcher.worker
+  await app.close()
+  const isConnected = (worker) => worker.id === id && worker.state === 'connected'
+  await eventually('the worker has gone', async () => !(await collect(fixture.millpond.workers())).some(isConnected))
+}
+
+/** Returns a function that lists the warnings so far which name a task. */
+function recordWarnings(t) {
+  const { mock } = t.mock.method(process, 'emitWarning', () => {})
+  return (task) => mock.calls.map((call) => call.arguments[0]).filter((text) => text.includes(`task ${task} `))
+}
+
+test("a draining worker's schedule survives the workers that share a task, and is no orphan", async (t) => {
+  const warningsOf = recordWarnings(t)
+  await drain({ alert: undefined, report: OLD })
+  await drain({ alert: undefined, thumbnails: undefined })
+  await (await start(t, { alert: undefined })).check(3)
+  assert.ok(await scheduleOf('report'))
+  assert.deepEqual(warningsOf('report'), [])
+  await drain({ report: undefined })
+  assert.equal(await scheduleOf('report'), undefined)
+})
+
+test('an orphan of either SDK gets one warning, once no worker has its queue', async (t) => {
+  const warningsOf = recordWarnings(t)
+  const queue = await fixture.newQueue()
+  await queue.schedule(OLD, { key: 'shop.sweep', annotations: { 'python-worker-id': 'gone' } })
+  await queue.schedule(OLD, { key: 'manual' })
+  const older = await start(t, { cleanup: OLD })
+  const newer = await start(t, { 'clean-up': OLD })
+  await newer.check(3)
+  assert.deepEqual(warningsOf('cleanup'), [])
+  await older.stop()
+  await newer.check(6)
+  assert.deepEqual(
+    ['cleanup', 'shop.sweep', 'manual'].map((task) => warningsOf(task).length),
+    [1, 1, 0]
+  )
+  assert.match(warningsOf('cleanup')[0], /`millpond schedule remove cleanup --key cleanup`.*`service`/)
+  assert.ok(await scheduleOf('cleanup'))
+})
+
+test("a service removes its renamed task's schedule after the old worker, and no other service's", async (t) => {
+  await drain({ common: undefined, digest: OLD }, 'mail')
+  const older = await start(t, { common: undefined, sweep: OLD }, { service: 'shop' })
+  assert.deepEqual(Object.keys((await scheduleOf('sweep')).annotations).sort(), ['service', 'service-worker-id'])
+  const newer = await start(t, { tidy: OLD }, { service: 'shop' })
+  await drain({ common: undefined }, 'shop')
+  await newer.check(3)
+  await older.stop()
+  await (await start(t, { common: undefined })).check(3)
+  await newer.check(2)
+  assert.ok(await scheduleOf('sweep'))
+  await newer.check()
+  assert.equal(await scheduleOf('sweep'), undefined)
+  assert.ok(await scheduleOf('digest'))
+  await drain({ common: undefined }, 'mail')
+  assert.equal(await scheduleOf('digest'), undefined)
+})
+
+test('a service takes over schedules from before its name, and removes those of its Python workers', async (t) => {
+  const queue = await fixture.newQueue()
+  const annotations = { service: 'billing', 'service-worker-id': 'gone' }
+  await queue.schedule(OLD, { key: 'billing.close', annotations })
+  await (await start(t, { invoice: OLD, remind: OLD })).stop()
+  await (await start(t, { invoice: OLD }, { service: 'billing' })).check(3)
+  assert.equal((await scheduleOf('invoice')).annotations.service, 'billing')
+  assert.deepEqual([await scheduleOf('remind'), await scheduleOf(queue.name)], [undefined, undefined])
+})
+
+test("a service's name has 1 to 255 characters", async (t) => {
+  for (const service of ['', 'x'.repeat(256), 7, null])
+    await assert.rejects(start(t, { named: OLD }, { service }), { field: 'service', limit: '255' })
+  await start(t, { named: OLD }, { service: '🐟'.repeat(255) })
 })
 
 test('an interval becomes a rule that counts from the epoch', async (t) => {

@@ -51,6 +51,20 @@ const SOURCE = `import { Millpond, type JobHandle } from 'millpond'
   app.workflow('plain', (input: { n: number }, job) => job.step('a', () => input.n)).run({ n: 1 }, { version: 1 })
   // @ts-expect-error
   app.workflow('listed', { errors: [Error] }, () => {})
+  const declared = app.task<typeof schema, number>('declared', { schema })
+  declared.implement({ concurrency: 2, schedule: { intervalMs: 1000, overlap: 'skip' } }, ({ at }, job) => at.getTime())
+  const annotated: import('millpond').Task<{ to: string; at: string }, number> = declared
+  remote.implement(async ({ id }, job) => { is<number>()(id); return job.task ?? job.queue })
+  app.workflow('shared', { schema, signals: { paid: schema } }).implement(async ({ at }, job) => {
+    is<Date>()(await job.step('a', () => at))
+    is<Date>()((await job.receiveSignal('paid')).at)
+  })
+  // @ts-expect-error
+  declared.implement(() => 'text')
+  // @ts-expect-error
+  remote.implement((input: { id: string }) => input.id)
+  // @ts-expect-error
+  declared.implement({ retryLimit: 1 }, () => 1)
   const signalled = app.task('signalled', { schema, signals: { paid: schema } }, async (_, job) => {
     is<Date>()((await job.receiveSignal('paid')).at)
     // @ts-expect-error

@@ -23,6 +23,10 @@ const PORT_MAX = 65_535
 const HELP = `Run Workers-style apps or a convex/ folder locally with their queues, and reload on every save
 
 Usage: millpond dev [OPTIONS] [DIR]...
+       millpond dev [OPTIONS] -- COMMAND...
+
+The second form runs a server, the dashboard and your own command, such as "tsx watch worker.ts".
+"millpond help dev" describes it and its options. The rest of this page is about the first form.
 
 Several apps share one server and its queues, and listen on consecutive ports.
 While it runs, other millpond commands in each DIR use its server, unless --server or MILLPOND_URL is set.

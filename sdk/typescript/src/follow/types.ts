@@ -1,18 +1,29 @@
 /** What a viewer of a job receives. */
 
 import type { JobWait } from '../wire/step-types.js'
-import type { JobState } from '../wire/types.js'
+import type { JobState, JobStatus } from '../wire/types.js'
 
-/** One event of a job. Pass its `id` as `after` to resume behind it. `Chunk` is not checked at run time. */
+/**
+ * One event of a job. Pass its `id` as `after` to resume behind it. `Chunk` is not checked at run time. Servers before
+ * 0.6.0 send no `task` or `status`.
+ */
 export type JobEvent<Result = unknown, Chunk = unknown> = { id: string } & (
-  | { type: 'state'; state: JobState; attempt: number; waitingFor?: JobWait; startAt?: Date }
+  | {
+      type: 'state'
+      task?: string
+      state: JobState
+      status?: JobStatus
+      attempt: number
+      waitingFor?: JobWait
+      startAt?: Date
+    }
   | { type: 'position'; ahead: number; capped?: boolean; estimated?: boolean; startTime?: Date }
   | { type: 'progress'; progress: unknown }
   | { type: 'chunk'; data: Chunk; run: number; source: string; step?: string }
   | { type: 'discard'; sources?: string[]; run?: number; all?: boolean }
   | { type: 'gap'; reason: 'dropped' | 'limit'; source: string }
-  | { type: 'result'; state: 'completed'; output: Result; outputError?: string }
-  | { type: 'result'; state: 'failed' | 'cancelled'; output?: unknown }
+  | { type: 'result'; task?: string; state: 'completed'; status?: 'completed'; output: Result; outputError?: string }
+  | { type: 'result'; task?: string; state: 'failed' | 'cancelled'; status?: 'failed' | 'cancelled'; output?: unknown }
 )
 
 export interface EventsOptions {

@@ -19,6 +19,7 @@ export type Feature =
   | 'null_output'
   | 'outage'
   | 'report'
+  | 'running_steps'
   | 'send_id'
   | 'sql_options'
   | 'started_after'

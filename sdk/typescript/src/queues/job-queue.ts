@@ -12,6 +12,7 @@ import { fromWire, rethrowWithClientField, toWire, wireName } from '../wire/conv
 import { checkFilters, purgeSkipped } from '../wire/filters.js'
 import type { JobFetchInput } from '../wire/generated.js'
 import { anyQueuePath, jobPath, jobQueuePath } from '../wire/paths.js'
+import { applyOverlap } from '../wire/schedule-overlap.js'
 import type {
   JobStep,
   RepairOptions,
@@ -350,8 +351,8 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Creates or replaces a schedule. `expression` is a cron expression or an RRULE. */
-  schedule(expression: string, options: T.ScheduleOptions<Data> = {}): Promise<T.Schedule<Data>> {
-    return this.#post('schedule', { ...options, expression }, { idempotent: true })
+  async schedule(expression: string, options: T.ScheduleOptions<Data> = {}): Promise<T.Schedule<Data>> {
+    return this.#post('schedule', { ...applyOverlap(options), expression }, { idempotent: true })
   }
 
   async unschedule(key?: string): Promise<void> {

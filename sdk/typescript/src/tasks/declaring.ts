@@ -1,10 +1,9 @@
-/** The arguments that `Millpond.task` and `Millpond.workflow` share. */
+/** The arguments that `Millpond.task`, `Millpond.workflow` and `Task.implement` share. */
 
 import { invalidField } from '../base/errors.js'
 import type { InputOf, OutputOf, StandardSchema } from '../wire/schema.js'
 import type { Cost } from './cost.js'
 import type { FailureTask } from './options.js'
-import type { TaskHandler } from './task.js'
 
 export type WithSchema<Options, Schema extends StandardSchema, Signals> = {
   schema: Schema
@@ -27,5 +26,5 @@ export function optionsAndHandler<Options>(second: unknown, third: unknown) {
     throw invalidField('options', second, 'an object, before the handler')
   }
   const given = typeof second === 'function' ? [{}, second] : [second, third]
-  return given as [Options, TaskHandler<unknown, unknown> | undefined]
+  return given as [Options, ((...args: unknown[]) => unknown) | undefined]
 }

@@ -29,6 +29,7 @@ export function localJob(queue: string, settings: SendSettings, data: unknown): 
   const time = new Date()
   return {
     ...{ id, messageId: id, queue, data, state: 'active', policy: settings.queue.policy ?? 'standard' },
+    ...{ task: queue, status: 'active' },
     ...{ retryCount: 0, leaseGeneration: '1', blocked: false, blocking: false, pendingDependencies: 0 },
     ...{ createTime: time, startAt: time, startTime: time, heartbeatTime: time },
     keepUntil: new Date(time.getTime() + (options.retentionMs ?? 0)),

@@ -2,6 +2,7 @@
 
 import { TIMER_MAX_MS } from '../base/clock.js'
 import { checkBoolean, checkInteger, invalidField, refuseUnknown } from '../base/errors.js'
+import { checkOverlap } from '../wire/schedule-overlap.js'
 import type { StandardSchema } from '../wire/schema.js'
 import type { SignalSchemas } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
@@ -18,12 +19,17 @@ const CONCURRENCY = 8
 const INTERVAL_MAX_MS = 1e12
 
 const WORKER = ['concurrency', 'timeoutMs', 'groupLimit', 'minPriority', 'maxPriority', 'ignoreGroups']
-const OWN = ['errors', 'schedule', 'logFailures', 'retryOn', 'noRetryOn', 'outageOn']
+const OWN = ['errors', 'schedule', 'logFailures', 'retryOn', 'noRetryOn', 'outageOn'] as const
 /** @internal */
-export const TASK_OPTIONS = [...SENDER_OPTIONS, ...OWN, ...WORKER]
-const SCHEDULE = ['expression', 'intervalMs', 'timeZone', 'input', 'missed']
+export const IMPLEMENT_OPTIONS = [...OWN, ...WORKER]
+/** @internal */
+export const TASK_OPTIONS = [...SENDER_OPTIONS, ...IMPLEMENT_OPTIONS]
+const SCHEDULE = ['expression', 'intervalMs', 'timeZone', 'input', 'missed', 'overlap']
 
-export interface TaskSchedule<Input = unknown> extends Pick<T.ScheduleOptions<Input>, 'timeZone' | 'missed'> {
+export interface TaskSchedule<Input = unknown> extends Pick<
+  T.ScheduleOptions<Input>,
+  'timeZone' | 'missed' | 'overlap'
+> {
   /** A cron expression or an RRULE. */
   expression: string
   /** The input of each job. Default: none. */
@@ -31,7 +37,7 @@ export interface TaskSchedule<Input = unknown> extends Pick<T.ScheduleOptions<In
   intervalMs?: never
 }
 
-export interface TaskInterval<Input = unknown> extends Pick<TaskSchedule<Input>, 'input' | 'missed'> {
+export interface TaskInterval<Input = unknown> extends Pick<TaskSchedule<Input>, 'input' | 'missed' | 'overlap'> {
   /** The time between jobs, counted from the Unix epoch: 1 to 10^9 whole seconds. */
   intervalMs: number
   expression?: never
@@ -108,6 +114,12 @@ export interface TaskOptions<Input = unknown>
   heartbeatMs?: number | null
 }
 
+/** The options that only a task's workers use. */
+export type ImplementOptions<Input = unknown> = Pick<
+  TaskOptions<Input>,
+  (typeof OWN)[number] | 'concurrency' | 'timeoutMs' | keyof T.JobFilter
+>
+
 /** A task's options by their use. */
 export interface Settings extends SendSettings, FailureSettings {
   errors: ErrorClass[]
@@ -156,6 +168,7 @@ function scheduleOf(given: string | TaskSchedule | TaskInterval): TaskSchedule {
     throw invalidField('schedule', given, 'a cron expression, an RRULE or an object with expression or intervalMs')
   }
   refuseUnknown(given, SCHEDULE)
+  checkOverlap('schedule.overlap', given.overlap)
   if (given.intervalMs === undefined) return given
   const { intervalMs, ...rest } = given
   for (const field of ['expression', 'timeZone'] as const) {

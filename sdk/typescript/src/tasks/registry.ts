@@ -46,14 +46,18 @@ export class Registry {
     const task = new Task<never>(this, name, options, handler, version)
     if (this.#declaredInThisTick.has(`task ${name}`)) throw invalidField('name', name, 'a name that no other task has')
     const existing = this.tasks.get(name)
-    if (handler && !existing?.hasHandler && [...this.running].some(({ coversAll }) => coversAll)) {
-      const remedy = 'import its module first, or pass tasks to work()'
-      throw new MillpondError('invalid_state', `task ${name} is declared after work(), so it would not run: ${remedy}`)
-    }
+    if (handler) this.refuseLateHandler(name)
     this.#noteDeclared(`task ${name}`)
     if (existing) existing.replaceWith(task)
     else this.tasks.set(name, task)
     return existing ?? task
+  }
+
+  /** Throws if a task gets its first handler while workers run that are meant to cover every task. */
+  refuseLateHandler(name: string): void {
+    if (this.tasks.get(name)?.hasHandler || ![...this.running].some(({ coversAll }) => coversAll)) return
+    const remedy = 'import its module first, or pass tasks to work()'
+    throw new MillpondError('invalid_state', `task ${name} is declared after work(), so it would not run: ${remedy}`)
   }
 
   declareWorkflow(name: string, options: WorkflowOptions, handler?: TaskHandler<unknown, unknown>): Task<never> {

@@ -1,6 +1,6 @@
 /** A handler with its own queue. A job's payload is the bare input, so any client can send or work it. */
 
-import { checkFunction, hasCode, invalidField, MillpondError, TerminalError } from '../base/errors.js'
+import { checkFunction, hasCode, invalidField, MillpondError, refuseUnknown, TerminalError } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 import type { WorkContext } from '../queues/handler.js'
 import type { TaskSender } from '../queues/job-batches/types.js'
@@ -13,20 +13,25 @@ import type * as T from '../wire/types.js'
 import type { HandlerSteps } from '../worker/steps/handler-steps.js'
 import type { StepSettings } from '../worker/steps/types.js'
 import { costOf } from './cost.js'
+import { optionsAndHandler } from './declaring.js'
 import { JobHandle, type Sent } from './handle.js'
 import { taskJob, type TaskJob } from './job.js'
 import { runLocally, type JobStub } from './local-run.js'
-import { settingsOf, type Settings, type TaskOptions } from './options.js'
+import { IMPLEMENT_OPTIONS, settingsOf, type ImplementOptions, type Settings, type TaskOptions } from './options.js'
+import { warnOfDiscardedOptions, warnOfReplacedHandler } from './redeclaring.js'
 import type { RefusedInputs } from './refused-inputs.js'
 import { linkedQueues } from './sender-queues.js'
-import { checkDeclaredName, withDeclared, type Arguments } from './sending.js'
-import { handlesOf } from './workflow.js'
+import { checkDeclaredName, pick, withDeclared, type Arguments } from './sending.js'
+import { handlesOf, versionOf } from './workflow.js'
 
 /** Returning completes the job with that result, which must be JSON. Throwing fails the attempt. */
 export type TaskHandler<Input, Output, Signals extends SignalSchemas = SignalSchemas> = (
   input: Input,
   job: TaskJob<Signals>
 ) => Output | Promise<Output>
+
+/** The options of a declaration. A workflow has a `version`. */
+type Declared = TaskOptions & { version?: number | undefined }
 
 /** The options of one job. They override those of its task. */
 export interface EnqueueOptions extends T.SendOptions, T.RequestTimeout, InTransaction {}
@@ -59,8 +64,13 @@ declare module '../queues/job-batches/types.js' {
   }
 }
 
-/** A task, from `Millpond.task` or `Millpond.workflow`. */
-export class Task<Input = void, Output = unknown, Signals extends SignalSchemas = SignalSchemas> {
+/** A task, from `Millpond.task` or `Millpond.workflow`. `Handler` is what `implement` takes. */
+export class Task<
+  Input = void,
+  Output = unknown,
+  Signals extends SignalSchemas = SignalSchemas,
+  Handler = TaskHandler<Input, Output, Signals>
+> {
   readonly name: string
   /** The task's queue, for calls such as `pause` and `findJobs`. Its own sends skip the schema and `cost`. */
   readonly queue: JobQueue<unknown, Json<Output>>
@@ -71,6 +81,9 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   /** What the errors of the schema are about. */
   readonly #subject: string
   #handler: TaskHandler<unknown, Output> | undefined
+  #declared: Declared
+  /** The options of `implement`, if the handler is from there. */
+  #implemented: ImplementOptions | undefined
   #hasWarnedOfInput = false
 
   /** @internal A workflow has a `version`. */
@@ -87,21 +100,54 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     this.#subject = `the input of task ${name}`
     this.queue = new JobQueue(registry.session, name)
     this.settings = { ...settingsOf(options), version }
+    this.#declared = { ...options, version }
     this.registry = registry
     this.#handler = handler
     if (options.schedule !== undefined && !handler) {
-      throw invalidField('schedule', options.schedule, 'none, because the task has no handler')
+      throw invalidField('schedule', options.schedule, 'none, because the task has no handler; pass it to implement()')
     }
+  }
+
+  /**
+   * Gives a handler to a task that was declared without one, as in a package that its senders share. The task keeps its
+   * declared options, so `options` cannot repeat one. A second handler replaces the first, with a warning.
+   */
+  // TypeScript ignores a constraint when it compares tasks, so `Handler` does not affect which are assignable.
+  implement<Own extends Handler>(handler: Own): void
+  implement<Own extends Handler>(options: ImplementOptions<Input>, handler: Own): void
+  implement(second: unknown, third?: unknown): void {
+    const [given, handler] = optionsAndHandler<ImplementOptions>(second, third)
+    refuseUnknown(given, IMPLEMENT_OPTIONS)
+    checkFunction('handler', handler)
+    const options = pick(given, IMPLEMENT_OPTIONS)
+    for (const [name, value] of Object.entries(options)) {
+      if (Reflect.get(this.#declared, name) !== undefined)
+        throw invalidField(name, value, `none, because the declaration of task ${this.name} has it`)
+    }
+    this.registry.refuseLateHandler(this.name)
+    this.#configure(this.#declared, options)
+    if (this.#handler) warnOfReplacedHandler(this.name)
+    this.#handler = handler as TaskHandler<unknown, Output>
   }
 
   /** @internal Takes over a later declaration of this task. A running worker then calls the new handler. */
   replaceWith(later: Task<never>): void {
-    if (this.#handler && !later.#handler) return
-    if (this.#handler && String(this.#handler) !== String(later.#handler)) {
-      process.emitWarning(`task ${this.name} was declared again, and its new handler replaces the old one`)
-    }
-    this.settings = later.settings
-    this.#handler = later.#handler as TaskHandler<unknown, Output> | undefined
+    const earlier = this.#declared
+    // A sender's declaration must not change a task that was declared with its handler.
+    if (this.#handler && !this.#implemented && !later.#handler)
+      return warnOfDiscardedOptions(this.name, 'later', later.#declared, earlier)
+    this.#configure(later.#declared, later.#handler ? undefined : this.#implemented)
+    if (this.#handler && later.#handler) warnOfReplacedHandler(this.name)
+    else warnOfDiscardedOptions(this.name, 'earlier', earlier, later.#declared)
+    this.#handler = (later.#handler as TaskHandler<unknown, Output> | undefined) ?? this.#handler
+  }
+
+  #configure(declared: Declared, implemented: ImplementOptions | undefined): void {
+    const { version, ...options } = { ...declared, ...implemented }
+    if (version !== undefined) versionOf({ ...options, version })
+    this.settings = { ...settingsOf(options), version }
+    this.#declared = declared
+    this.#implemented = implemented
   }
 
   /** @internal */

@@ -22,6 +22,7 @@ import { HealthProbe, type HealthOptions } from './health.js'
 import { taskKind } from './kind.js'
 import { RefusedInputs } from './refused-inputs.js'
 import type { Registry } from './registry.js'
+import { ScheduleOwner } from './schedule-owner.js'
 import { TaskSchedules } from './schedules.js'
 import { drainOnSignals } from './signals.js'
 import type { Task } from './task.js'
@@ -30,13 +31,19 @@ import type { Task } from './task.js'
 const SHUTDOWN_TIMEOUT_MS = 25_000
 const RENEW_INTERVAL_MS = 10_000
 const WORK_OPTIONS = [
-  ...['tasks', 'handleSignals', 'shutdownTimeoutMs', 'onError'],
+  ...['tasks', 'service', 'handleSignals', 'shutdownTimeoutMs', 'onError'],
   ...['drain', 'maxMs', 'healthPort', 'healthHost']
 ]
 
 export interface WorkOptions extends Pick<WorkerOptions, 'onError' | 'drain' | 'maxMs'>, HealthOptions {
   /** The tasks to work, or their names. Default: all that have a handler. */
   tasks?: readonly (string | { name: string })[]
+  /**
+   * The name of the service that owns the tasks' schedules, 1 to 255 characters. Such a schedule ends only when a worker
+   * of that service runs without it and the worker that set it has gone. Default: none, and workers that share a task
+   * count as one application.
+   */
+  service?: string
   /**
    * Whether SIGTERM and SIGINT stop the workers, gracefully the first time and at once the second. Unless the
    * application listens for the signal too, the client is then closed and the signal raised again. Default: true.
@@ -87,7 +94,9 @@ export class TaskWorkers {
     this.tasks = select(registry, tasks)
     this.coversAll = tasks === undefined
     this.#registry = registry
-    this.#schedules = new TaskSchedules(registry, this.tasks)
+    const names = this.tasks.map(({ name }) => name)
+    const owner = new ScheduleOwner(registry, names, options.service, this.#run !== undefined)
+    this.#schedules = new TaskSchedules(registry, this.tasks, owner)
     this.#options = { ...options, handleSignals }
   }
 

@@ -61,7 +61,7 @@ export type WorkflowHandler<Input, Output, Signals extends SignalSchemas = Signa
 ) => Output | Promise<Output>
 
 /** @internal Checks what a workflow asks of a task's options, and returns its version. */
-export function versionOf({ version = 1, errors, policy }: WorkflowOptions): number {
+export function versionOf({ version = 1, errors, policy }: TaskOptions & Pick<WorkflowOptions, 'version'>): number {
   if (typeof errors === 'function' || Array.isArray(errors))
     throw invalidField('errors', errors, 'an object of error classes by key, such as { Declined }')
   if (policy && REFUSED_POLICIES.includes(policy))

@@ -14,6 +14,7 @@ import { isUnknownField, unsupported } from '../http/server.js'
 import { PROGRESS_BYTES_MAX } from '../wire/request-limits.js'
 import { BYTES_IN_CHUNK, ChunkBuffer, type Chunk, type Origin, type StepSource } from './chunks.js'
 import type { Owner } from './owner.js'
+import { RunningSteps, type SlowStep } from './running-steps.js'
 import type { LeasedJob } from './settlement.js'
 import { SurrogateJoiner, type StepName } from './surrogates.js'
 
@@ -38,6 +39,7 @@ const CARRIED_LOG_BYTES_MAX = 8 * 1024
 const WARNINGS_MAX = 5
 const WARNING_BYTES_MAX = 500
 const STREAM_FULL = 'its stream is full'
+const NEWER_FIELDS = ['chunks', 'discard', 'warnings', 'running_steps']
 
 export interface Report {
   number: number
@@ -67,6 +69,8 @@ export class Reporter {
   #droppedCount = 0
   #chunks: ChunkBuffer | undefined
   #joiner: SurrogateJoiner | undefined
+  /** They are added to a report as it is sent, so a settlement neither carries them nor waits for them. */
+  readonly #steps = new RunningSteps()
   #number = 0
   /** The report that has left the buffer, until it is stored or given up. */
   #current: Report | undefined
@@ -113,6 +117,12 @@ export class Reporter {
   /** Buffers a warning that the job keeps beside its log. It is sent with the next line. */
   flag(text: string): void {
     if (this.#warnings.length < WARNINGS_MAX) this.#warnings.push(truncated(text, WARNING_BYTES_MAX))
+  }
+
+  /** Adds a slow step to the job's running steps, or removes it. */
+  noteStep(step: SlowStep, isRunning: boolean): void {
+    this.#steps.set(step, isRunning)
+    if (this.#areStepsDue()) this.#sending ??= this.#run()
   }
 
   /** Buffers a chunk, or a gap if it has no `chunkJson`. */
@@ -167,6 +177,7 @@ export class Reporter {
 
   /** Sends the rest of the buffer and closes. It never rejects. */
   async flush(): Promise<void> {
+    this.#dropSteps()
     this.#joiner?.end()
     if (this.#hasUnsent()) {
       this.#state = 'open'
@@ -182,6 +193,7 @@ export class Reporter {
    */
   async flushWith<T>(settle: (report: Report) => Promise<T>): Promise<T | undefined> {
     const { server } = this.#owner.session.connection
+    this.#dropSteps()
     this.#joiner?.end()
     if (this.#chunks?.fitsSettlement === false) await this.#finishSending()
     this.#chunks?.retryGap()
@@ -223,6 +235,16 @@ export class Reporter {
 
   #hasBuffered(): boolean {
     return this.#progress !== undefined || this.#lines.length > 0 || this.#chunks?.hasUntaken === true
+  }
+
+  #areStepsDue(): boolean {
+    return this.#steps.isDue && this.#owner.session.connection.server.supports('running_steps')
+  }
+
+  /** Gives up the report of running steps, because the server shows them only while the lease lasts. */
+  #dropSteps(): void {
+    this.#steps.isDue = false
+    if (this.#current && hasOnlySteps(this.#current)) this.#current = undefined
   }
 
   /** Moves the current report into the buffer if it has only progress, which is safe to send twice. */
@@ -267,7 +289,7 @@ export class Reporter {
 
   async #run(): Promise<void> {
     await endOfTick()
-    while (this.#state === 'open' && this.#hasUnsent()) {
+    while (this.#state === 'open' && (this.#hasUnsent() || this.#areStepsDue())) {
       await this.#sendNext()
       if (this.#waiters === 0 && this.#chunks?.isUrgent === false) await this.#pause(CHUNK_INTERVAL_MS)
       if (this.#waiters > 0 || this.#chunks?.hasUntaken) continue
@@ -318,14 +340,18 @@ export class Reporter {
   async #sendNext(): Promise<void> {
     const { session, queue } = this.#owner
     let report = this.#current
+    let hasSteps = false
     const takeBody = () => {
       // Until its turn the report stays in the buffer, where it can grow or leave with the settlement.
       if (this.#state === 'open' && !report) {
+        hasSteps = this.#areStepsDue()
+        if (hasSteps) this.#steps.isDue = false
         this.#current ??= this.#takeBuffer()
         report = this.#current
       }
       if (!report || this.#state === 'closed' || this.#current !== report) return undefined
-      return { id: this.#job.id, lease_generation: this.#job.leaseGeneration, ...report }
+      const running_steps = hasSteps ? this.#steps.toWire() : undefined
+      return { id: this.#job.id, lease_generation: this.#job.leaseGeneration, ...report, running_steps }
     }
     let mayBeStored = false
     const send = () =>
@@ -356,11 +382,13 @@ export class Reporter {
       if (response && this.#current === report) this.#chunks?.confirm()
     } catch (error) {
       if (isQueueGone(error)) return this.close()
-      if (report && this.#current === report && isUnknownField(error, 'chunks', 'discard', 'warnings'))
+      if (report && this.#current === report && isUnknownField(error, ...NEWER_FIELDS)) {
+        this.#steps.isDue ||= hasSteps
         return this.#fallBack(report, error)
+      }
       if (this.#current === report) this.#chunks?.dropTaken()
       this.#droppedCount += (report?.dropped_count ?? 0) + (report?.logs?.length ?? 0)
-      this.#warn(error)
+      if (!report || !hasOnlySteps(report)) this.#warn(error)
     }
     if (this.#current !== report) return
     this.#current = undefined
@@ -372,7 +400,7 @@ export class Reporter {
     this.#putBack(report)
     this.#current = undefined
     const { server } = this.#owner.session.connection
-    if (server.noteRefusal('warnings', refusal)) return
+    if (server.noteRefusal('running_steps', refusal) || server.noteRefusal('warnings', refusal)) return
     if (server.noteRefusal('discard', refusal)) return this.#warnOfLackingDiscards()
     this.#chunks?.close()
     this.#warn(new Error('the server has no streams; upgrade it'), 'chunks')
@@ -390,6 +418,10 @@ export class Reporter {
     const message = `dropped ${subject} of job ${this.#job.id}: ${messageOf(cause)}`
     this.#owner.report(new MillpondError('report_dropped', message, { value: this.#job.id, cause }))
   }
+}
+
+function hasOnlySteps({ progress, logs, dropped_count, chunks, warnings }: Report): boolean {
+  return (progress ?? logs ?? dropped_count ?? chunks ?? warnings) === undefined
 }
 
 /** Returns a copy without lone surrogates, which does not keep a long line in memory as a slice would. */

@@ -37,6 +37,7 @@ export interface TaskSender {
       call: InTransaction & RequestTimeout
     ): Promise<void> | undefined
   }
+  refuseLateHandler(task: string): void
   sending<Result>(send: () => Promise<Result>): Promise<Result>
 }
 

@@ -2,7 +2,7 @@
 
 import type { JobState } from '../generated.js'
 import type { JobWait } from '../step-types.js'
-import type { JobAddress } from './jobs.js'
+import type { JobAddress, JobStatus } from './jobs.js'
 import type { NewJob, ParentFailure } from './options.js'
 
 /** A parent or a child of a job in a flow. */
@@ -55,6 +55,8 @@ export interface Flow {
 export interface FlowMember extends JobAddress {
   ref: string
   state: JobState
+  /** Absent on servers before 0.6.0. */
+  status?: JobStatus
   /** Whether the job waits for its parents. */
   blocked: boolean
   /** When a queued job may start, if that is in the future. */

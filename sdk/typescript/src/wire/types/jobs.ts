@@ -4,11 +4,18 @@ import type { AttemptOutcome, JobState, Policy } from '../generated.js'
 import type { JobWait } from '../step-types.js'
 import type { Group, ParentFailure, StoredJobOptions, TraceContext } from './options.js'
 
+/** A job's state, with what a queued one waits for: a worker, its start time, a suspension's end or its parents. */
+export type JobStatus = 'ready' | 'deferred' | 'waiting' | 'blocked' | 'active' | 'completed' | 'failed' | 'cancelled'
+
 export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions {
   id: string
   queue: string
   messageId: string
+  /** The name in its payload if a worker has declared that for its queue, or else `queue`. Absent on servers before 0.6.0. */
+  task?: string
   state: JobState
+  /** Absent on servers before 0.6.0. */
+  status?: JobStatus
   policy: Policy
   /** `null` if the job was sent without data. */
   data: Data
@@ -92,6 +99,8 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   repairs?: JobRepair[]
   /** Set while a sleep, a wait for a signal or a call suspends the job. */
   waitingFor?: JobWait
+  /** Up to 20 steps that an active job has been running for a second or more. */
+  runningSteps?: { name: string; occurrence: number; startTime: Date }[]
   /** Set once the job has emitted chunks. */
   chunkCount?: number
   /** The last progress that any attempt reported. */

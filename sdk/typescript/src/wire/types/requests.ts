@@ -55,6 +55,10 @@ export type JobOrder = 'oldest' | 'newest' | 'last_finished'
 
 export interface FindOptions {
   ids?: string[]
+  /** Only jobs with this `task`. */
+  task?: string
+  /** Leaves out the jobs that a call has sent. Default: false. */
+  excludeChildren?: boolean
   singletonKey?: string
   groupId?: string
   flowId?: string

@@ -9,6 +9,11 @@ export interface ScheduleOptions<Data> {
   timeZone?: string
   /** Whether occurrences missed while no server ran send no job or one. Default: `skip`. */
   missed?: 'skip' | 'once'
+  /**
+   * With `skip`, an occurrence sends no job while the previous one's is unfinished, even if it is suspended. The job then
+   * has the `dedupKey` `schedule:KEY`, and so cannot have its own. Default: `allow`.
+   */
+  overlap?: 'allow' | 'skip'
   /** Send a job for each occurrence that is up to 60 s late, instead of only for the latest. Default: `false`. */
   everyOccurrence?: boolean
   /** Send at most one job in each window of this length. Default: 0. */

@@ -1,6 +1,6 @@
 /** The stored steps of a leased job. Requests are repeated through an outage for as long as the attempt lasts. */
 
-import { now, until } from '../../base/clock.js'
+import { clearTimeout, now, setTimeout, until } from '../../base/clock.js'
 import { hasCode, isQueueGone, MillpondError, TerminalError } from '../../base/errors.js'
 import { wellFormedJson } from '../../base/well-formed.js'
 import { checkDecoded } from '../../codec/bodies.js'
@@ -15,6 +15,7 @@ import { holdOf, SnoozeError } from '../delays.js'
 import type { Lease } from '../lease.js'
 import { rejection } from '../native-kind.js'
 import { noteOutageRefusal } from '../outage.js'
+import { SLOW_STEP_MS } from '../running-steps.js'
 import type { Session } from '../session.js'
 import type { FailedTry, Settlement, StepFailure } from '../settlement.js'
 import { refusal, WORKFLOW_HINT } from './checks.js'
@@ -141,6 +142,17 @@ export class LeaseJournal implements Journal {
 
   discardChunks(step: StepSource): void {
     this.#lease.reporter?.discard(step)
+  }
+
+  noteRunning({ name, occurrence }: StepKey): () => void {
+    const step = { name, occurrence, startedAt: now() }
+    let isReported = false
+    const report = (isRunning: boolean) => {
+      isReported = isRunning
+      if (this.#lease.isHeld) this.#lease.reporter?.noteStep(step, isRunning)
+    }
+    const timer = setTimeout(() => report(true), SLOW_STEP_MS).unref()
+    return () => (isReported ? report(false) : clearTimeout(timer))
   }
 
   trace<T>({ name, occurrence }: StepKey, run: () => Promise<T>): Promise<T> {

@@ -222,9 +222,11 @@ export class StepRunner {
   async invoke(call: Call, run: () => Promise<unknown>): Promise<unknown> {
     this.hasRunStep = true
     call.enter('running')
+    const noteEnded = this.journal.noteRunning?.(call)
     try {
       return await this.journal.trace(call, run)
     } finally {
+      noteEnded?.()
       call.enter('open')
       this.#endIdle()
       if (call.hasLostRace && !this.journal.isWritable) this.forget(call)

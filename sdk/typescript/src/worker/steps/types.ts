@@ -150,6 +150,8 @@ export interface Journal {
   readRefundTime?(): Promise<number | undefined>
   /** Removes the chunks of a try from the job's stream. */
   discardChunks(step: StepSource): void
+  /** Shows a step as running if it is slow, until the result is called. */
+  noteRunning?(key: StepKey): () => void
   /** Runs a step in its span. */
   trace<T>(key: StepKey, run: () => Promise<T>): Promise<T>
   /** Decides the attempt: it ends with `release`, or else as if the handler had thrown `reason`. */
