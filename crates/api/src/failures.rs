@@ -14,6 +14,9 @@ pub const ERROR_ID_BYTES: usize = 16;
 pub const EXCLUDE_COPIES: &str =
     "Leaves out the dead letters of jobs that their own queue still lists as failures. Default: false.";
 
+/// The description of `roots_only`.
+pub const ROOTS_ONLY: &str = "Leaves out the jobs whose callers have failed too, since a retry of the caller reaches them. Default: false.";
+
 /// Selects the failures to retry or delete.
 pub const SELECTION: Shape = Object(&[&filters([
     optional(
@@ -23,6 +26,7 @@ pub const SELECTION: Shape = Object(&[&filters([
     ),
     optional("end_time", Time, "Only those that failed at or before this time. Default: now."),
     optional("exclude_copies", Boolean, EXCLUDE_COPIES),
+    optional("roots_only", Boolean, ROOTS_ONLY),
 ])]);
 
 /// Every body, by the name of its OpenAPI component.

@@ -276,6 +276,12 @@ const TIMED_OUT: Field = optional(
 const SHARED_OUTPUT: Field =
     optional("output", OUTPUT, "The output of jobs that have none of their own: any JSON of up to 1 MiB.");
 
+const RUNNING_STEP: Shape = Object(&[&[
+    required("name", NAME, "Its name."),
+    optional("occurrence", Integer(1, COUNT_MAX), "Which use of that name it is. Default: 1."),
+    required("elapsed", Duration(0, CENTURY), "The time since it started."),
+]]);
+
 const REPORTED: &[Field] = &[
     optional("number", Counter, "Increases with each report under a lease, so that a retry adds nothing."),
     optional("progress", Json(4 << 10), "Replaces the progress: any JSON of up to 4 KiB."),
@@ -286,6 +292,11 @@ const REPORTED: &[Field] = &[
         "warnings",
         List(&Text(1, 500), 0, 5),
         "Warnings about the handler's use of steps. The job keeps its first 5 distinct ones.",
+    ),
+    optional(
+        "running_steps",
+        List(&RUNNING_STEP, 0, 20),
+        "Replaces the steps that the job shows as running while this lease lasts.",
     ),
 ];
 const LAST_REPORT: Field =

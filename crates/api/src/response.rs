@@ -19,6 +19,7 @@ mod schedule;
 mod settings;
 mod step;
 mod stream;
+mod task;
 mod value;
 mod why;
 mod worker;
@@ -34,6 +35,7 @@ pub use demand::Demand;
 pub use flow::{FlowMember, JobFlow, JobFlowList, JobFlowStatus, JobFlowSummary, JobReferences, RelatedJob};
 pub use job::{
     Attempt, Fetched, FetchedJob, Job, JobCounts, JobList, JobName, JobSource, JobsFetched, LogLine,
+    RunningStep,
 };
 pub use limit::{Breaker, CircuitBreaker, HeldGroup, Limit, LimitGroup, LimitList};
 pub use queue::{
@@ -56,6 +58,7 @@ pub use step::{
     JobWorkflow,
 };
 pub use stream::{FollowError, JobEvent, JobNews, JobReported, JobsFollowed};
+pub use task::{Task, TaskCount, TaskCounts, TaskList};
 pub use value::{Generation, Json, Span, Time};
 pub use why::Why;
 pub use worker::{

@@ -38,6 +38,20 @@ words! {
 }
 
 words! {
+    /// Where a job stands. Unlike its state, this divides the queued jobs by what they wait for.
+    JobStatus {
+        Ready = "ready",
+        Deferred = "deferred",
+        Waiting = "waiting",
+        Blocked = "blocked",
+        Active = "active",
+        Completed = "completed",
+        Failed = "failed",
+        Cancelled = "cancelled",
+    }
+}
+
+words! {
     /// The restriction on jobs that share a singleton key.
     Policy {
         Standard = "standard",

@@ -38,6 +38,7 @@ use crate::commands::settle::{Ack, Extend, Nack};
 use crate::commands::signing_secret::SigningSecretCommand;
 use crate::commands::stats::Stats;
 use crate::commands::subscription::SubscriptionCommand;
+use crate::commands::task::TaskCommand;
 use crate::commands::topic::TopicCommand;
 use crate::commands::trigger::TriggerCommand;
 use crate::commands::why::Why;
@@ -45,6 +46,7 @@ use crate::commands::work::Work;
 use crate::commands::workers::Workers;
 use crate::dashboard::Dashboard;
 use crate::demo::Demo;
+use crate::dev::Dev;
 use crate::given::Given;
 use crate::serve::Serve;
 
@@ -89,8 +91,8 @@ pub(crate) enum Command {
     /// Manage deployments (sets of triggers)
     #[command(subcommand)]
     Deployment(DeploymentCommand),
-    #[command(hide = true)]
-    Dev(Referral),
+    /// Run your worker with a server and the dashboard, for development
+    Dev(Dev),
     /// Report what would go wrong on a database, data directory or server, and how to fix it
     Doctor(Given<Doctor>),
     /// Manage environments
@@ -161,6 +163,9 @@ pub(crate) enum Command {
     /// Manage subscriptions, which copy a topic's events into queues
     #[command(subcommand)]
     Subscription(SubscriptionCommand),
+    /// List, show and run the tasks that your code declares
+    #[command(subcommand)]
+    Task(TaskCommand),
     /// Manage topics
     #[command(subcommand)]
     Topic(TopicCommand),

@@ -45,6 +45,7 @@ pub(crate) mod settle;
 pub(crate) mod signing_secret;
 pub(crate) mod stats;
 pub(crate) mod subscription;
+pub(crate) mod task;
 pub(crate) mod topic;
 pub(crate) mod trigger;
 pub(crate) mod why;
@@ -55,7 +56,7 @@ use clap::Args;
 use futures_util::future::LocalBoxFuture;
 use millpond_client::{Client, Error, ErrorCode};
 
-use crate::connection::{Connection, Trust};
+use crate::connection::{Connection, Directory, Trust};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
@@ -64,6 +65,8 @@ use crate::output::Format;
 pub(crate) struct Common {
     #[command(flatten)]
     connection: Connection,
+    #[command(flatten)]
+    _directory: Directory,
     #[command(flatten)]
     trust: Trust,
     #[command(flatten)]

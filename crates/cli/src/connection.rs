@@ -1,14 +1,45 @@
 //! Options that select the server and environment.
 
 use std::path::PathBuf;
+use std::sync::OnceLock;
 
-use clap::Args;
+use clap::{ArgMatches, Args};
 use millpond_client::{Client, ClientBuilder};
 
-use crate::exit::{Failure, Outcome};
+use crate::exit::{Exit, Failure, Outcome};
+use crate::launch::Server;
 
 /// The default server URL.
 pub(crate) const DEFAULT_URL: &str = "http://127.0.0.1:8400";
+
+/// The ID of a client command's `--data-dir`.
+pub(crate) const DIRECTORY: &str = "directory_of_server";
+
+/// The URL of that directory's server, which takes the place of `--server`.
+static ATTACHED_URL: OnceLock<String> = OnceLock::new();
+
+/// It has no environment variable, because the container image sets `MILLPOND_DATA_DIR` for its server.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Connection")]
+pub(crate) struct Directory {
+    /// Use the attached server of an application's data directory instead, and start it if necessary
+    #[arg(id = DIRECTORY, long = "data-dir", value_name = "DIR")]
+    _path: Option<PathBuf>,
+}
+
+/// Finds or starts the server of a client command's `--data-dir`. It has to be kept until the command ends.
+pub(crate) fn attach(mut matches: &ArgMatches) -> Outcome<Option<Server>> {
+    while let Some((_, inner)) = matches.subcommand() {
+        matches = inner;
+    }
+    let Ok(Some(directory)) = matches.try_get_one::<PathBuf>(DIRECTORY) else { return Ok(None) };
+    let server = Server::existing(directory).map_err(|error| {
+        Failure::new(Exit::Refused, "cannot use --data-dir", format!("{error:#}"))
+            .advise("if `millpond serve` runs on that directory, pass its --server instead")
+    })?;
+    ATTACHED_URL.get_or_init(|| format!("unix:{}", server.socket.display()));
+    Ok(Some(server))
+}
 
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Connection")]
@@ -24,10 +55,14 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    fn url(&self) -> &str {
+        ATTACHED_URL.get().unwrap_or(&self.server)
+    }
+
     /// Returns the environment variables that are equivalent to these options.
     pub(crate) fn variables(&self) -> Vec<(&'static str, String)> {
         let environment = self.environment.iter().map(|name| ("MILLPOND_ENVIRONMENT", name.clone()));
-        std::iter::once(("MILLPOND_URL", self.server.clone())).chain(environment).collect()
+        std::iter::once(("MILLPOND_URL", self.url().to_owned())).chain(environment).collect()
     }
 
     /// Returns the value of `--environment`.
@@ -42,7 +77,7 @@ impl Connection {
     }
 
     pub(crate) fn client(&self, trust: &Trust) -> Outcome<Client> {
-        let mut builder = Client::builder(&self.server);
+        let mut builder = Client::builder(self.url());
         if let Some(name) = &self.environment {
             builder = builder.environment(name);
         }

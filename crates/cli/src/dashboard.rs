@@ -14,7 +14,9 @@ use clap::{ArgMatches, Args};
 use millpond_server::config::{DEFAULT_LISTEN, RawAccess, Secret};
 use millpond_server::{Front, RawSettings, SettingsError, StopSignals, require_key};
 
+pub(crate) use self::directory::serve_directory;
 use crate::access_arguments::ADMIN_KEY;
+use crate::launch::Server;
 use crate::serve::{CANNOT_ANNOUNCE, announce, listen, runtime};
 use crate::serve_arguments::{ArgumentError, DatabaseArguments, LogArguments};
 use crate::serve_candidate::{Stopped, serve_candidate};
@@ -31,7 +33,7 @@ pub(crate) struct Dashboard {
     #[arg(long, env = "MILLPOND_ADMIN_KEY_FILE", value_name = "FILE")]
     admin_key_file: Option<PathBuf>,
 
-    /// SQLite data directory of a running application
+    /// SQLite data directory of an application; if none runs, this starts its attached server
     #[arg(long, env = "MILLPOND_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
 
@@ -96,8 +98,8 @@ impl Dashboard {
         let listen = |location: &str| announce(&url, location).context(CANNOT_ANNOUNCE).map(|()| listener);
         let Some(database) = &settings.database else {
             let directory = self.data_dir.unwrap_or_default();
-            return directory::serve_directory(&settings, directory, router, listen, signals.received())
-                .await;
+            let _server = Server::existing(&directory)?;
+            return serve_directory(&settings, directory, router, listen, signals.received()).await;
         };
         let stopped =
             serve_candidate(&settings, (database, Role::Dashboard), router, listen, signals.received())

@@ -4,11 +4,10 @@ use clap::Command;
 
 /// Shown by `millpond --help`.
 const QUICK_START: &str = "\
-millpond serve
-millpond job-queue create reports
-millpond job send reports '{\"month\": \"2026-10\"}'
-millpond job work reports --drain -- cat
-millpond job list reports
+millpond dev -- tsx watch worker.ts
+millpond task list
+millpond task run shop.send_receipt '{\"order\": 7}' --wait
+millpond job list --task shop.send_receipt
 ";
 
 /// One example per line. Each appears in the help of its command and of that command's family. `reports` is a job
@@ -47,6 +46,8 @@ millpond deploy . --app http://127.0.0.1:3000 --deployment dpl_1 --dry-run
 millpond deployment list
 millpond deployment show dpl_1
 millpond deployment remove dpl_1
+millpond dev -- tsx watch worker.ts
+millpond dev --data-dir ./data -- python -m millpond worker tasks:app --reload
 millpond doctor --database-url postgres://app@127.0.0.1/shop
 millpond doctor --data-dir ./data
 millpond doctor --server http://127.0.0.1:8400 --json
@@ -187,6 +188,10 @@ millpond subscription show receipts
 millpond subscription update receipts --type order.paid --type order.refunded
 millpond subscription update receipts --paused true
 millpond subscription delete receipts
+millpond task list
+millpond task list --data-dir ./data
+millpond task show shop.send_receipt
+millpond task run shop.send_receipt '{"order": 7}' --wait
 millpond topic create orders --set retention=2d
 millpond topic list
 millpond topic show orders

@@ -11,10 +11,12 @@ mod container;
 mod dashboard;
 mod demo;
 mod descriptors;
+mod dev;
 mod examples;
 mod exit;
 mod given;
 mod help;
+mod launch;
 mod log;
 mod output;
 mod progress;
@@ -56,10 +58,17 @@ pub fn main() -> ExitCode {
     let matches = parse_arguments();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     unused_options::warn(&matches);
+    let _server = match connection::attach(&matches) {
+        Ok(server) => server,
+        Err(failure) => return failure.report().into(),
+    };
     let outcome = match arguments.command {
         Command::Bench(arguments) => return finish(bench::run(&arguments)),
         Command::Dashboard(command) => return finish(command.run(&matches)),
         Command::Demo(command) => return finish(command.run()),
+        Command::Dev(command) if command.has_command() => {
+            return command.run().unwrap_or_else(|error| finish(Err(error)));
+        }
         Command::Serve(command) => return finish(command.run(&matches)),
         Command::Ack(command) => run(command.run()),
         Command::Alert(command) => run(command.run()),
@@ -71,7 +80,7 @@ pub fn main() -> ExitCode {
         Command::Dead(command) => run(command.run()),
         Command::Deploy(command) => run(command.run()),
         Command::Deployment(command) => run(command.run()),
-        Command::Dev(_) => Err(npm::refer("dev")),
+        Command::Dev(_) => Err(npm::refer_dev()),
         Command::Doctor(command) => command.run(),
         Command::Environment(command) => run(command.run()),
         Command::Event(command) => run(command.run()),
@@ -100,6 +109,7 @@ pub fn main() -> ExitCode {
         Command::SigningSecret(command) => run(command.run()),
         Command::Stats(command) => run(command.run()),
         Command::Subscription(command) => run(command.run()),
+        Command::Task(command) => run(command.run()),
         Command::Topic(command) => run(command.run()),
         Command::Trigger(command) => run(command.run()),
         Command::Why(command) => run(command.run()),
@@ -111,8 +121,13 @@ pub fn main() -> ExitCode {
 
 /// Exits if the arguments are invalid or ask for help.
 fn parse_arguments() -> clap::ArgMatches {
-    let mut root = help::group_commands(examples::add_to(Arguments::command()));
-    let parsed = root.try_get_matches_from_mut(std::env::args_os());
+    let mut arguments: Vec<_> = std::env::args_os().collect();
+    let lists_all = matches!(&arguments[..], [_, first, second] if help::asks_for_all([first, second]));
+    if lists_all {
+        arguments.splice(1.., ["--help".into()]);
+    }
+    let mut root = help::group_commands(examples::add_to(Arguments::command()), lists_all);
+    let parsed = root.try_get_matches_from_mut(arguments);
     parsed.unwrap_or_else(|error| suggest::command(&root, error).exit())
 }
 

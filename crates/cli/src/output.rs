@@ -229,8 +229,12 @@ pub(crate) fn data_line(event: &Event) -> String {
 
 /// Returns the start of a text, on one line.
 pub(crate) fn abbreviated(text: &str) -> String {
-    let mut shown: String = text.chars().take(DATA_SHOWN_CHARS).map(printable).collect();
-    if text.chars().count() > DATA_SHOWN_CHARS {
+    abbreviated_to(text, DATA_SHOWN_CHARS)
+}
+
+pub(crate) fn abbreviated_to(text: &str, chars_max: usize) -> String {
+    let mut shown: String = text.chars().take(chars_max).map(printable).collect();
+    if text.chars().count() > chars_max {
         shown.push('…');
     }
     shown

@@ -9,7 +9,7 @@ use crate::connection::{Connection, Trust};
 use crate::exit::{Exit, Failure};
 
 /// Returns the closest name, if it needs at most one edit for every three characters. Case is ignored.
-fn closest<'a>(wanted: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn closest<'a>(wanted: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let lower = wanted.to_lowercase();
     let others = names.filter(|name| *name != wanted);
     let (edits, name) =

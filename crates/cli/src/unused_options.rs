@@ -46,7 +46,8 @@ impl Options<'_> {
 
 fn unused(command: &[&str], options: &Options<'_>) -> Vec<String> {
     let has_database = options.values("database_url").iter().any(|url| !url.is_empty());
-    let is_offline = command == ["backup"] && options.is_given("data_dir");
+    let is_offline = command == ["backup"] && options.is_given("data_dir")
+        || options.is_given(crate::connection::DIRECTORY);
     let is_server_wide = matches!(command, ["environment", _] | ["key", "list" | "revoke"]);
     let waits_for_several = command == ["lease"] && options.values("min") != ["1"];
     let names_queue = matches!(command, ["lease" | "stats" | "why" | "work"])

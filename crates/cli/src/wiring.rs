@@ -18,7 +18,7 @@ use millpond_store_postgres::{
     with_password_source,
 };
 use millpond_store_sqlite::{SqliteBackup, SqliteFactory, SqliteSnapshots};
-pub(crate) use millpond_store_sqlite::{SqliteSettings, foreign_entry, has_catalogue};
+pub(crate) use millpond_store_sqlite::{SqliteSettings, foreign_entry, has_catalogue, has_current_layout};
 
 /// A store and the clock that its environments use.
 pub(crate) struct Opened {

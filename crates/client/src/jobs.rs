@@ -49,6 +49,7 @@ mod schedules;
 mod search;
 mod send;
 mod steps;
+mod tasks;
 mod update;
 mod wait;
 mod work;
@@ -67,7 +68,7 @@ pub use self::flows::{Flow, FlowJob, FlowMember, JobReference, OnParentFailure, 
 pub use self::follow::{FollowError, FollowedJob, GapReason, JobEvent, JobEventType, JobNews};
 pub use self::groups::{JobGroupPage, JobGroupStatus};
 pub use self::input::{JobGroup, JobOptions, NewJob};
-pub use self::job::{FailureReason, Job, JobSettings, JobSource, JobState};
+pub use self::job::{FailureReason, Job, JobSettings, JobSource, JobState, JobStatus, RunningStep};
 pub use self::limits::{HeldGroup, Hold, HoldScope, RateLimit};
 pub use self::named_limits::{Limit, LimitGroup, LimitSettings};
 pub use self::queues::{
@@ -83,6 +84,7 @@ pub use self::search::{
 };
 pub use self::send::{Refusal, RefusalReason, SentJob};
 pub use self::steps::{JobStep, JobWait, JobWorkflow, NewSignal, SentSignal, StepKind, StepState};
+pub use self::tasks::{Task, TaskCount, TaskCounts, TaskQuery};
 pub use self::update::{JobChanges, JobUpdate, JobsUpdated, Matching};
 pub use self::work::{FetchOptions, GroupLimit, JobFilters, JobTarget};
 pub use self::worker::{ActiveJob, Cancellation, JobFailure, JobTally, JobWorker, JobWorkerEvent};

@@ -156,7 +156,7 @@ test('a checked job suspends refreshes, and an action skips jobs in other states
   await page.getByLabel('Select all 2').check()
   await click(page, 'Retry')
   await shows(page, 'Retried 1 job, and skipped 1 job.')
-  assert.deepEqual(await texts(page.locator('[data-label=State]')), ['Completed', 'Ready'])
+  assert.deepEqual(await texts(page.locator('[data-label=Status]')), ['Completed', 'Ready'])
 })
 
 test('Enter on a checkbox performs no action', async t => {

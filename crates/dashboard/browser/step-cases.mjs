@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 
-import { click, jobWithSteps, shows, texts } from './harness.mjs'
+import { click, declare, jobWithSteps, shows, texts } from './harness.mjs'
 
 const WRITE = { name: 'write', result: 'A draft' }
 const APPROVAL = { kind: 'wait', name: 'approval', duration: '1d' }
@@ -21,6 +21,17 @@ async function retryFrom({ page }, name) {
 }
 
 export const STEPS = {
+  async 'run-task'(c) {
+    await declare(c, 'q', { options: {} })
+    await c.press('task?queue=q&name=q', 'Run…')
+    await c.submit({ data: ['[7]', [7]] }, async () => (await c.jobs())[0])
+  },
+  async 'run-named-task'(c) {
+    await declare(c, 'q', { tasks: { 'a "b"': {} } })
+    await c.press('task?queue=q&name=a+%22b%22', 'Run…')
+    await c.submit({ args: ['[7]', [7]], kwargs: ['{"to": "ada"}', { to: 'ada' }] }, async () => (await c.jobs())[0].data)
+    assert.equal((await c.jobs())[0].task, 'a "b"')
+  },
   async 'signal-job'(c) {
     await c.jobQueue('q')
     // The form suggests the name of the wait that ends first, so this case signals the other.
@@ -35,7 +46,9 @@ export const STEPS = {
   async 'wake-job'(c) {
     await c.jobQueue('q')
     const [other, id] = [await jobWithSteps(c, 'q', [APPROVAL]), await jobWithSteps(c, 'q', [APPROVAL])]
-    await c.press(`queues/q/jobs/${id}`, 'Stop waiting')
+    await c.press(`queues/q/jobs/${id}`, 'Stop waiting…')
+    await shows(c.page, 'fails the job unless')
+    await c.submit()
     assert.equal((await steps(c, id))[0].state, 'timed_out')
     assert.deepEqual([await c.state(`q/${other}`), await c.state(`q/${id}`)], ['deferred', 'ready'])
   },

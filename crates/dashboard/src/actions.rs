@@ -14,6 +14,7 @@ mod repairs;
 mod resources;
 mod selection;
 mod target;
+mod tasks;
 
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
@@ -123,6 +124,7 @@ fn all() -> impl Iterator<Item = &'static Action> {
         edits::ACTIONS,
         repairs::ACTIONS,
         selection::ACTIONS,
+        tasks::ACTIONS,
         bulk::ACTIONS,
     ]
     .into_iter()
@@ -175,6 +177,7 @@ pub(crate) async fn ask(visit: &Visit, name: &str) -> Result<Response> {
     values.retain(|name| name != "env" && !NOTICE_PARAMETERS.contains(&name));
     let action = fit(visit, action, &values).await?;
     edits::prefill(visit, action, &mut values).await?;
+    tasks::prefill(visit, action, &mut values).await?;
     form(visit, action, values, None).await
 }
 
@@ -256,6 +259,7 @@ fn continuation(visit: &Visit, action: &Action, mut values: Parameters, token: S
 }
 
 async fn call(visit: &Visit, action: &Action, values: &mut Parameters) -> Result<Outcome> {
+    tasks::check(action, values)?;
     derive::derive(visit, action, values).await?;
     let (method, path) = action.request.split_once(' ').expect("a test checks every request");
     let method = Method::try_from(method).map_err(Error::internal)?;
@@ -294,7 +298,10 @@ mod tests {
                 let selects_job = (action.name, field.name) == ("run-schedule", "key")
                     || (action.name, field.name) == ("copy-job", "id");
                 let is_edited = action.edits.is_some() && field.is_input();
-                let is_used = selects_job || is_edited || templates.contains(&format!("${}", field.name));
+                let is_used = selects_job
+                    || field.name == "asked"
+                    || is_edited
+                    || templates.contains(&format!("${}", field.name));
                 assert!(is_used, "{}: {}", action.name, field.name);
             }
             let request = fill(action.request, action.fields, &values, Field::segment).expect(action.name);

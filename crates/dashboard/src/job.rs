@@ -1,7 +1,7 @@
 //! Derives what every page shows of a job: one name for its state, its progress and the start of its payload.
 
 use millpond_api::response::{FlowMember, Job, JobCounts, JobList, JobWait, Time, WorkerList};
-use millpond_api::words::{JobState, StepKind, WorkerState};
+use millpond_api::words::{JobState, JobStatus, StepKind, WorkerState};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -11,8 +11,7 @@ use crate::format::now;
 use crate::json::for_template;
 use crate::payload::Payload;
 
-/// Returns the name of a job's state, as in a queue's counts. The API's `created` and `retry` are divided by what the job
-/// waits for.
+/// Derives a job's status, which in a rolling deploy can come from a server that does not say it.
 fn status(state: JobState, is_blocked: bool, is_deferred: bool, wait: Option<&JobWait>) -> &'static str {
     let is_waiting =
         is_deferred && wait.is_some_and(|wait| matches!(wait.kind, StepKind::Wait | StepKind::Call));
@@ -27,7 +26,10 @@ fn status(state: JobState, is_blocked: bool, is_deferred: bool, wait: Option<&Jo
 
 pub(crate) fn status_of(job: &Job) -> &'static str {
     let is_deferred = job.start_at > job.create_time.max(Time(now()));
-    status(job.state, job.blocked, is_deferred, job.waiting_for.as_ref())
+    job.status.map_or_else(
+        || status(job.state, job.blocked, is_deferred, job.waiting_for.as_ref()),
+        JobStatus::word,
+    )
 }
 
 /// Returns the attempts that count towards a job's limit, which a suspended one does not.
@@ -79,7 +81,8 @@ pub(crate) fn describe_list(list: JobList) -> Result<Value> {
 pub(crate) fn describe_member(job: &FlowMember) -> Value {
     let is_deferred = job.start_at.is_some_and(|start| start > Time(now()));
     let mut described = json!(job);
-    described["status"] = status(job.state, job.blocked, is_deferred, job.waiting_for.as_ref()).into();
+    let derived = || status(job.state, job.blocked, is_deferred, job.waiting_for.as_ref());
+    described["status"] = job.status.map_or_else(derived, JobStatus::word).into();
     described
 }
 

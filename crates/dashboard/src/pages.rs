@@ -13,6 +13,7 @@ mod messages;
 mod overview;
 mod search;
 mod stream;
+mod tasks;
 
 use axum::response::{IntoResponse, Redirect, Response};
 use futures_util::future::try_join_all;
@@ -39,6 +40,12 @@ pub(crate) async fn route(visit: &Visit, segments: &[&str]) -> Result<Response> 
     }
     let api = &visit.api;
     let (template, data) = match *segments {
+        // Every link within the dashboard has a query, so this is a first visit.
+        [] if visit.query.names().next().is_none() && visit.uses("tasks") => {
+            return Ok(Redirect::to(&visit.url("tasks")).into_response());
+        }
+        ["tasks"] => ("tasks", tasks::list(visit).await?),
+        ["task"] => ("task", tasks::load(visit).await?),
         [] => ("overview", overview::load(visit).await?),
         ["failures"] => ("failures_all", failures::of_environment(visit).await?),
         ["jobs"] => ("jobs", jobs::load(visit, visit.query.get("queue").trim(), None).await?),

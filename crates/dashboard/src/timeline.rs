@@ -23,6 +23,7 @@ pub(crate) async fn draw(api: &Api, job: &Job, journal: &[JobStep], is_whole: bo
     if !is_whole {
         steps = steps::fold(steps, &page);
     }
+    steps.extend(steps::running(job, journal));
     let mut rows = attempts::around(job, steps);
     tree::expand(api, &mut rows).await;
     place(&rows)

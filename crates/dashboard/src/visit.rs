@@ -12,7 +12,7 @@ use crate::actions;
 use crate::api::{Api, with_query};
 use crate::credential::{closed_sections, grants};
 use crate::error::{Error, Result};
-use crate::json::text;
+use crate::json::{items, text};
 use crate::viewer::{Viewer, page_url};
 
 /// How long the navigation waits for the environment, so that the Servers page opens while that is unavailable.
@@ -116,6 +116,11 @@ impl Visit {
         {
             self.features = listed["features"].take();
         }
+    }
+
+    /// Returns whether the environment is known to use a feature.
+    pub(crate) fn uses(&self, feature: &str) -> bool {
+        items(&self.features).iter().any(|own| own == feature)
     }
 
     fn select(&mut self, name: &EnvironmentName) {

@@ -37,7 +37,7 @@ pub use batch::{
 pub use breaker::{BreakerState, BreakerView, Breakers, CircuitBreaker};
 pub use declaration::{
     Declaration, Declare, DeclareMode, Declared, DeclaredTask, QueueDeclaration, QueueOptions, Setting,
-    SettingSet,
+    SettingSet, TaskQuery, TaskView,
 };
 pub use fetch::rate::CountedStart;
 pub use fetch::rate::RateLimit;
@@ -59,6 +59,7 @@ pub use model::id::JobId;
 pub use model::index::{IndexBounds, IndexKey, JobIndex};
 pub use model::row::{EventTimes, FailureReason, JobQueueRow, JobRow, JobState, Source, Successor};
 pub use model::settings::{JobGroup, JobOptions, JobSettings, Policy, Span};
+pub use model::status::JobStatus;
 pub use queues::groups::GroupCounts;
 pub use request::command::{
     ExternalJob, Fetch, Find, FlowJob, GroupLimit, JobAction, JobCommand, JobQueueChange, JobStep, JobTarget,
@@ -72,4 +73,4 @@ pub use search::scan::{JobOrder, JobScan, ScanSource};
 pub use search::{Search, Searched, StateCounts, StateFilter};
 pub use send::dedup::Dedup;
 pub use stream::{ChunkOrigin, ChunkSource, GapReason, NewChunk, Stream, StreamItem, StreamPage};
-pub use worker::report::{JobReport, LogLine, NewReport};
+pub use worker::report::{JobReport, LogLine, NewReport, RunningStep};

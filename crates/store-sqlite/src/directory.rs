@@ -46,6 +46,18 @@ pub fn has_catalogue(path: &Path) -> bool {
     }
 }
 
+/// Returns whether a data directory has this version's layout, so that opening it migrates nothing.
+///
+/// # Errors
+/// If its catalogue cannot be read, or has a layout that this version cannot open.
+pub fn has_current_layout(path: &Path) -> Result<bool, StoreError> {
+    let path = path.join("catalogue.sqlite");
+    let flags = rusqlite::OpenFlags::SQLITE_OPEN_READ_ONLY;
+    let catalogue =
+        rusqlite::Connection::open_with_flags(&path, flags).map_err(crate::error::opening(&path))?;
+    Ok(crate::migrate::layout_if_any(&catalogue, &path)? == Some(crate::migrate::LAYOUT))
+}
+
 /// Creates a directory that only its owner can access, because it will hold messages and signing secrets. An
 /// existing directory is left unchanged.
 pub(crate) fn create_private(path: &Path) -> std::io::Result<()> {

@@ -57,7 +57,7 @@ mod write;
 mod writer;
 
 pub use backup::UNFINISHED;
-pub use directory::{foreign_entry, has_catalogue};
+pub use directory::{foreign_entry, has_catalogue, has_current_layout};
 pub use factory::SqliteFactory;
 pub use restore::SqliteBackup;
 pub use settings::{SqliteSettings, Synchronous};

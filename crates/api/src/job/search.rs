@@ -12,7 +12,9 @@ const IDS: Field = optional("ids", List(&Uuid, 1, JOBS_MAX), "Only these jobs.")
 const SEARCHED_STATES: &[&str] =
     &["created", "retry", "active", "completed", "cancelled", "failed", "ready", "deferred", "blocked"];
 
-const MATCHING: [Field; 12] = [
+const MATCHING: [Field; 14] = [
+    optional("task", NAME, "Only jobs of this task."),
+    optional("exclude_children", Boolean, "Leaves out the jobs that calls have sent."),
     optional("singleton_key", KEY, "Only jobs with this key."),
     optional("group_id", NAME, "Only jobs of this group."),
     optional("flow_id", Uuid, "Only the jobs of this flow."),

@@ -66,6 +66,9 @@ pub struct FlowMember {
     pub id: Uuid,
     /// Its state.
     pub state: JobState,
+    /// Its status. A server before 0.6.0 omits it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<crate::words::JobStatus>,
     /// Whether it waits for a parent.
     pub blocked: bool,
     /// When it may start, if that is in the future.

@@ -11,7 +11,7 @@ use super::call::JobCaller;
 use super::settings::{JobGroup, JobSettings};
 use super::step::{JobWait, JobWorkflow};
 use super::value::{Generation, Json, Span, Time, present};
-use crate::words::{AttemptOutcome, FailureReason, JobState, OnParentFailure, Policy};
+use crate::words::{AttemptOutcome, FailureReason, JobState, JobStatus, OnParentFailure, Policy};
 
 /// A job.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -22,6 +22,12 @@ pub struct Job {
     pub queue: String,
     /// Its state.
     pub state: JobState,
+    /// Its status. A server before 0.6.0 omits it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<JobStatus>,
+    /// The task that its payload names, if that is declared, and otherwise its queue. A server before 0.6.0 omits it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
     /// The payload. A plain message's text is a string, and its bytes are base64.
     pub data: Json,
     /// Higher priorities are fetched first.
@@ -37,6 +43,12 @@ pub struct Job {
     /// The number of its stored steps, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step_count: Option<u32>,
+    /// The steps that its worker has been running for over a second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub running_steps: Option<Vec<RunningStep>>,
+    /// When it first started, if it has been suspended since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_start_time: Option<Time>,
     /// `true` if a repair has changed its steps. A worker then lists them even without a `step_count`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repaired: Option<bool>,
@@ -372,4 +384,15 @@ pub struct JobCounts {
     pub failed: u64,
     /// All jobs.
     pub total: u64,
+}
+
+/// A step that has started, and is not stored yet.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RunningStep {
+    /// Its name.
+    pub name: String,
+    /// Which use of that name it is, from 1.
+    pub occurrence: u32,
+    /// When it started.
+    pub start_time: Time,
 }

@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::step::JobWait;
 use super::value::{Json, Time, present};
-use crate::words::{GapReason, JobEventType, JobState};
+use crate::words::{GapReason, JobEventType, JobState, JobStatus};
 
 /// The result of a report.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -60,6 +60,12 @@ pub struct JobEvent {
     /// `state` and `result`: the job's state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<JobState>,
+    /// `state` and `result`: its status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<JobStatus>,
+    /// `state` and `result`: its task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
     /// `state`: the number of the attempt that runs or is next, from 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<u32>,
@@ -123,6 +129,8 @@ impl JobEvent {
             kind,
             id,
             state: None,
+            status: None,
+            task: None,
             attempt: None,
             waiting_for: None,
             start_at: None,

@@ -43,6 +43,7 @@ const RESPONSES: &[fn(&mut SchemaGenerator) -> Schema] = &[
     SchemaGenerator::subschema_for::<response::LimitList>,
     SchemaGenerator::subschema_for::<response::RegionList>,
     SchemaGenerator::subschema_for::<response::SampleList>,
+    SchemaGenerator::subschema_for::<response::TaskList>,
     SchemaGenerator::subschema_for::<response::WorkerList>,
     SchemaGenerator::subschema_for::<response::WorkerWatchResult>,
 ];

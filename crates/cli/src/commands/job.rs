@@ -81,7 +81,7 @@ pub(crate) enum JobCommand {
 }
 
 impl JobCommand {
-    pub(crate) fn run(&self) -> Outcome {
+    pub(crate) fn run(self) -> Outcome {
         use super::{run, run_to_end};
         match self {
             JobCommand::Batch(command) => run(command.run()),

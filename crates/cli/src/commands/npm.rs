@@ -23,6 +23,17 @@ pub(crate) fn refer(command: &str) -> Failure {
     )
 }
 
+/// Returns the error for a `dev` without a command.
+pub(crate) fn refer_dev() -> Failure {
+    Failure::usage(
+        "cannot run dev",
+        "it needs a command, or for the directory of an app Node.js and the npm package",
+    )
+    .advise(
+        "run `millpond dev -- COMMAND`, or install the npm package millpond and run `npx millpond dev DIR`",
+    )
+}
+
 /// Returns the error for deploying a directory that contains a Workers app, if it contains one.
 pub(super) fn refer_deploy(what: &str, directory: &Path) -> Option<Failure> {
     let file = APP_FILES.iter().find(|file| directory.join(file).is_file())?;

@@ -44,6 +44,7 @@ const MESSAGE_API_ONLY: [&str; 10] = [
     mut_arg("delay", |flag| flag.help_heading(None).help("Delay before delivery, such as 30s or 5m [default: the delay of the queue or topic]")),
     mut_arg("priority", |flag| flag.help_heading(None).help("Delivery priority, highest first; queues only")),
 )]
+#[command(mut_args = super::job::send::wait_for_one)]
 pub(crate) struct Send {
     /// ID or full name of the queue; omit with --topic
     #[arg(required_unless_present = "topic", allow_hyphen_values = true)]

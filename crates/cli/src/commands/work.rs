@@ -5,7 +5,7 @@
 //! for running commands. A second signal terminates them; a third exits without releasing the leases.
 
 pub(super) mod child;
-mod groups;
+pub(crate) mod groups;
 mod preflight;
 pub(super) mod program;
 pub(super) mod report;

@@ -4,7 +4,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::ensure;
 use axum::Router;
 use millpond_server::{Dialer, Front, Listener, Settings, Shutdown, Transport, serve};
 use millpond_store::{Owner, ServerEntry, Servers, Standing};
@@ -13,8 +12,8 @@ use tokio::net::UnixStream;
 use crate::attached::socket_of;
 use crate::descriptors;
 
-/// Serves until `stop` ends. The attached server must be running at first, and may restart later.
-pub(super) async fn serve_directory(
+/// Serves until `stop` ends. The attached server may restart meanwhile.
+pub(crate) async fn serve_directory(
     settings: &Settings,
     directory: PathBuf,
     router: impl FnOnce(&Arc<Front>) -> Router,
@@ -26,11 +25,6 @@ pub(super) async fn serve_directory(
         let socket = socket_of(&directory);
         async move { UnixStream::connect(socket?).await }
     };
-    ensure!(
-        connect(String::new()).await.is_ok(),
-        "no attached server of this user is running on {location}: start the application first, or serve the \
-         directory alone with `millpond serve --data-dir`"
-    );
     let (shutdown, transport) = (Shutdown::default(), Transport::Socket(Dialer::new(connect)));
     let servers = Arc::new(Attached(location.clone()));
     let front = Front::new(servers, &settings.default_environment, transport, false, shutdown.watch());

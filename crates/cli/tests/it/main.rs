@@ -49,6 +49,7 @@ mod schema;
 mod sends;
 mod serving;
 mod starting;
+mod tasks;
 mod topics;
 mod transfers;
 mod triggers;

@@ -17,7 +17,7 @@ const START: &str = "<!-- generated";
 const END: &str = "<!-- end -->\n";
 const COLUMNS: [&str; 4] = ["Option", "Variable", "Default", "Meaning"];
 /// The options of the section "Common options". A command repeats one only if it defines it differently.
-const COMMON: [&str; 5] = ["server", "environment", "ca-file", "json", "yes"];
+const COMMON: [&str; 6] = ["server", "environment", "data-dir", "ca-file", "json", "yes"];
 
 /// The options of each command, by its words, such as `job send`.
 type Commands = BTreeMap<String, Vec<Row>>;

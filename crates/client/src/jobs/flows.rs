@@ -90,6 +90,9 @@ pub struct FlowMember {
     pub id: String,
     /// Its state.
     pub state: JobState,
+    /// Its status. A server before 0.6.0 omits it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<super::JobStatus>,
     /// Whether it waits for a parent.
     pub blocked: bool,
     /// The reference of each stored parent.

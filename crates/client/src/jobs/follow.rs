@@ -101,6 +101,12 @@ pub struct JobEvent {
     /// `state` and `result`: the job's state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<JobState>,
+    /// `state` and `result`: its status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<super::JobStatus>,
+    /// `state` and `result`: its task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
     /// `state`: the number of the attempt that runs or is next, from 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<u32>,

@@ -32,6 +32,28 @@ words! {
 }
 
 words! {
+    /// Where a job stands. Unlike its state, this divides the queued jobs by what they wait for.
+    JobStatus {
+        /// Due, and waiting for a worker.
+        Ready "ready",
+        /// Waiting for a time.
+        Deferred "deferred",
+        /// Waiting for a signal or a call.
+        Waiting "waiting",
+        /// Waiting for a parent.
+        Blocked "blocked",
+        /// Fetched by a worker.
+        Active "active",
+        /// Finished successfully.
+        Completed "completed",
+        /// Failed for good.
+        Failed "failed",
+        /// Cancelled.
+        Cancelled "cancelled",
+    }
+}
+
+words! {
     /// The reason for which a job was copied to its `on_failure` queue.
     FailureReason {
         /// It failed for good.
@@ -99,6 +121,19 @@ pub struct JobSettings {
     pub cost: Option<u64>,
 }
 
+/// A step that has started, and is not stored yet.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RunningStep {
+    /// Its name.
+    pub name: String,
+    /// Which use of that name it is, from 1.
+    pub occurrence: u32,
+    /// When it started.
+    #[serde(with = "wire::time")]
+    pub start_time: SystemTime,
+}
+
 /// A job as returned by the server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -109,6 +144,18 @@ pub struct Job {
     pub queue: String,
     /// The current state.
     pub state: JobState,
+    /// The current status. A server before 0.6.0 omits it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<JobStatus>,
+    /// The task that its payload names, if that is declared, and otherwise its queue. A server before 0.6.0 omits it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
+    /// The steps that its worker has been running for over a second.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub running_steps: Vec<RunningStep>,
+    /// When it first started, if it has been suspended since.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub first_start_time: Option<SystemTime>,
     /// The payload exactly as it was sent, or `null`.
     pub data: Box<RawValue>,
     /// Higher priorities are fetched first.

@@ -32,6 +32,12 @@ pub struct JobQuery {
     /// Only these jobs: 1 to 1,000 IDs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ids: Option<Vec<String>>,
+    /// Only jobs of this task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
+    /// Whether to leave out the jobs that calls have sent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub exclude_children: bool,
     /// Only jobs with this key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub singleton_key: Option<String>,

@@ -29,10 +29,12 @@ const COUNTED_MAX: usize = 1_000;
 const PAGE_TOKEN: Field = Field::given("page_token", "");
 const BATCH: Field = Field::given("batch_id", "Batch");
 
-const fn filters(states: &'static [&'static str]) -> [Field; 11] {
+const fn filters(states: &'static [&'static str]) -> [Field; 13] {
     [
         Field::filter("queue", "Job queue"),
         Field::filter("batch_id", "Batch"),
+        Field::filter("task", "Task"),
+        Field::filter("exclude_children", "Without children").of(Kind::Json),
         Field::given("state", "State").among(Kind::JobFilter, states).required(),
         Field::filter("group_id", "Group"),
         Field::filter("singleton_key", "Singleton key"),
@@ -49,8 +51,8 @@ const PAGED: Action = Action { returns: Returns::JobsChanged, noun: "job", ..ACT
 const ON_MATCHES: Action = Action {
     operation: "jobs.retry",
     request: "POST jobs:retry",
-    body: r#"{"queue":$queue,"batch_id":$batch_id,$state,"group_id":$group_id,
-        "singleton_key":$singleton_key,"text":$text,"created_after":$created_after,"created_before":$created_before,
+    body: r#"{"queue":$queue,"batch_id":$batch_id,"task":$task,"exclude_children":$exclude_children,
+        $state,"group_id":$group_id,"singleton_key":$singleton_key,"text":$text,"created_after":$created_after,"created_before":$created_before,
         "finished_after":$finished_after,"finished_before":$finished_before,"page_token":$page_token}"#,
     affects: Affects::Matches { end: Some("finished_before") },
     ..PAGED

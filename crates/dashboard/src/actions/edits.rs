@@ -149,7 +149,10 @@ pub(super) const ACTIONS: &[Action] = &[
 
 /// Returns whether a form can hold a job's payload. An edit of one that is hidden, or that a codec has encoded, would destroy it.
 pub(crate) fn is_editable(job: &Job) -> bool {
-    let data = job.data.text();
+    is_editable_json(job.data.text())
+}
+
+pub(super) fn is_editable_json(data: &str) -> bool {
     data.len() <= EDITED_BYTES_MAX
         && hidden_label(data.as_bytes()).is_none()
         && !data.contains(r#""$encoded":"#)

@@ -21,12 +21,13 @@ const REQUIRED_DESTINATION: Field = Field::input(
 .required();
 
 const ON_FAILURES: Action = Action {
-    body: r#"{"error_id":$error_id,"end_time":$end_time,"exclude_copies":$exclude_copies}"#,
+    body: r#"{"error_id":$error_id,"end_time":$end_time,"exclude_copies":$exclude_copies,"roots_only":$roots_only}"#,
     fields: &[
         RESOURCE,
         Field::filter("error_id", ""),
         END_TIME,
         Field::given("exclude_copies", "").of(Kind::Flag),
+        Field::given("roots_only", "").of(Kind::Flag),
     ],
     kinds: &["queue", "group"],
     affects: Affects::Failures,
@@ -187,28 +188,11 @@ pub(super) const ACTIONS: &[Action] = &[
         ..ON_JOB
     },
     Action {
-        name: "signal-job",
-        title: "Send signal",
-        explanation: "The job keeps it until it waits for this name.",
-        scopes: PUBLISH,
-        operation: "jobs.signal",
-        request: "POST jobQueues/$queue/jobs/$id:signal",
-        body: r#"{"name":$name,"data":$data}"#,
-        returns: Returns::Unused,
-        fields: &[
-            QUEUE,
-            Field::given("id", "Job"),
-            Field::input("name", "Name", "The name for which the job waits.").required(),
-            Field::input("data", "Data", "Any JSON value. The wait returns it.").of(Kind::Json),
-        ],
-        done: "Sent the signal",
-        ..ACTION
-    },
-    Action {
         name: "wake-job",
         title: "Stop waiting",
-        explanation: "A call times out. Unless it is detached, its unfinished jobs and their descendants are \
-                      cancelled, which runs their on_failure tasks.",
+        explanation: "A sleep ends now. A wait or a call times out, which fails the job unless its code handles that. \
+                      Unless a call is detached, its unfinished jobs and their descendants are cancelled, which \
+                      runs their on_failure tasks.",
         operation: "jobs.wake",
         request: "POST jobQueues/$queue/jobs/$id:wake",
         body: r#"{"name":$name}"#,

@@ -70,10 +70,11 @@ async fn holds_moved_dead_letters(visit: &Visit, resource: Resource<'_>) -> Resu
 pub(super) async fn count_failures(visit: &Visit, values: &mut Parameters) -> Result<Value> {
     let resource = resource_of(values)?;
     let summary = resource.summary(&visit.api).await?;
-    let exclude_copies = if values.get("exclude_copies").is_empty() { "" } else { "true" };
+    let flag = |name| (name, if values.get(name).is_empty() { "" } else { "true" });
     let query = [
         ("error_id", values.get("error_id")),
-        ("exclude_copies", exclude_copies),
+        flag("exclude_copies"),
+        flag("roots_only"),
         ("limit", COUNTED_FAILURES_MAX),
     ];
     let failures = visit.api.get(&with_query(&format!("{}/failures", resource.path()), &query)).await?;

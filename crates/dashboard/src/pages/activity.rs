@@ -3,7 +3,7 @@
 //! The server stores a sample only for a minute in which the queue changed. Between samples, counts are therefore
 //! carried forward, throughput is zero, and percentiles have a gap.
 
-use millpond_api::response::{BlockedKeyList, Percentile, Sample, SampleList};
+use millpond_api::response::{BlockedKeyList, Percentile, Sample, SampleList, Task};
 use millpond_api::time;
 use millpond_api::words::Policy;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 use crate::format::now;
 use crate::job::abandoned;
 use crate::json;
-use crate::resource::{self, Summary};
+use crate::resource::{self, Resource, Summary};
 use crate::visit::Visit;
 use crate::zone::Zone;
 
@@ -26,41 +26,86 @@ const RANGES: [(&str, i64, i64); 5] =
 /// The most single samples that are read to find the counts between buckets.
 const RECENT_SAMPLES_MAX: i64 = 240;
 
+/// The samples of a queue or group in the range that the user has selected.
+struct Period {
+    range: &'static str,
+    times: Vec<i64>,
+    width: i64,
+    created: i64,
+    buckets: SampleList,
+    recent: SampleList,
+}
+
+impl Period {
+    /// Reads the samples of one task, unless its name is empty.
+    async fn read(visit: &Visit, summary: &Summary, task: &str) -> Result<Self> {
+        let now = now();
+        let created = json::time(&summary.resource["meta"]["create_time"]).unwrap_or_default();
+        let range = match visit.query.get("range") {
+            "" if now - created < 15 * MINUTE => "15m",
+            "" => "1h",
+            range => range,
+        };
+        let Some(&(range, minutes, step)) = RANGES.iter().find(|(name, ..)| *name == range) else {
+            return Err(Error::invalid(format!("range is {range:?}, expected 15m, 1h, 6h, 24h or 7d")));
+        };
+        let width = step * MINUTE;
+        let start = now / width * width - minutes * MINUTE;
+        let statistics = with_query(&format!("{}/statistics", summary.path), &[("task", task)]);
+        let (from, bucket) = (time::render(start), format!("{step}m"));
+        let query = [("from", from.as_str()), ("bucket", &bucket), ("percentiles", "50,95,99")];
+        let limit = RECENT_SAMPLES_MAX.min(minutes + 2).to_string();
+        Ok(Self {
+            range,
+            times: (0..=minutes / step).map(|index| start + index * width).collect(),
+            width,
+            created,
+            buckets: visit.api.get_as(&with_query(&statistics, &query)).await?,
+            recent: visit.api.get_as(&with_query(&statistics, &[("limit", &limit)])).await?,
+        })
+    }
+
+    fn history(&self) -> History<'_> {
+        History {
+            times: self.times.clone(),
+            width: self.width,
+            created: self.created,
+            buckets: &self.buckets.samples,
+            recent: &self.recent.samples,
+        }
+    }
+
+    fn describe(&self, charts: &[Chart]) -> Value {
+        json!({ "range": self.range, "ranges": RANGES.map(|(name, ..)| name), "charts": charts })
+    }
+}
+
+/// Returns the charts of a task, and the `why` of its queue.
+pub(super) async fn of_task(visit: &Visit, task: &Task) -> Result<Value> {
+    let summary = Resource::Queue(&task.queue).summary(&visit.api).await?;
+    let period = Period::read(visit, &summary, &task.name).await?;
+    let history = period.history();
+    let labels = history.labels(&visit.viewer.zone);
+    let outcomes = [
+        ("Completed", "green", history.rate(|own| own.completed_delta)),
+        ("Failed", "red", history.rate(|own| own.failed_delta)),
+    ];
+    let mut data = period.describe(&[
+        Chart::new("Jobs per minute", Unit::Count, &labels, &outcomes),
+        Chart::new("Run time", Unit::Seconds, &labels, &history.percentiles(|own| own.run_seconds)),
+    ]);
+    data["why"] = json!(summary.jobs.map(|jobs| jobs.status.why));
+    Ok(data)
+}
+
 pub(super) async fn load(visit: &Visit, summary: &Summary) -> Result<Value> {
     let (api, path, id) = (&visit.api, &summary.path, &summary.id);
-    let (now, created) = (now(), json::time(&summary.resource["meta"]["create_time"]).unwrap_or_default());
-    let range = match visit.query.get("range") {
-        "" if now - created < 15 * MINUTE => "15m",
-        "" => "1h",
-        range => range,
-    };
-    let Some(&(_, minutes, step)) = RANGES.iter().find(|(name, ..)| *name == range) else {
-        return Err(Error::invalid(format!("range is {range:?}, expected 15m, 1h, 6h, 24h or 7d")));
-    };
-    let width = step * MINUTE;
-    let start = now / width * width - minutes * MINUTE;
-    let statistics = format!("{path}/statistics");
-    let (from, bucket) = (time::render(start), format!("{step}m"));
-    let query = [("from", from.as_str()), ("bucket", &bucket), ("percentiles", "50,95,99")];
-    let buckets: SampleList = api.get_as(&with_query(&statistics, &query)).await?;
-    let recent: SampleList =
-        api.get_as(&format!("{statistics}?limit={}", RECENT_SAMPLES_MAX.min(minutes + 2))).await?;
-    let history = History {
-        times: (0..=minutes / step).map(|index| start + index * width).collect(),
-        width,
-        created,
-        buckets: &buckets.samples,
-        recent: &recent.samples,
-    };
-    let labels = history.labels(&visit.viewer.zone);
-    let lately = history.recent.iter().filter(|sample| sample.time.0 > now - 5 * MINUTE);
-    let mut data = json!({
-        "why": api.get(&format!("{path}:why")).await?,
-        "completed_lately": lately.map(|sample| sample.completed_delta).sum::<u64>(),
-        "range": range,
-        "ranges": RANGES.map(|(name, ..)| name),
-        "charts": history.charts(&labels, summary),
-    });
+    let period = Period::read(visit, summary, "").await?;
+    let history = period.history();
+    let lately = history.recent.iter().filter(|sample| sample.time.0 > now() - 5 * MINUTE);
+    let mut data = period.describe(&history.charts(&history.labels(&visit.viewer.zone), summary));
+    data["completed_lately"] = lately.map(|sample| sample.completed_delta).sum::<u64>().into();
+    data["why"] = api.get(&format!("{path}:why")).await?;
     if let Some(limit) = summary.jobs.as_ref().and_then(|jobs| jobs.spec.limit.as_deref())
         && reaches_limit(&visit.credential, limit)
     {

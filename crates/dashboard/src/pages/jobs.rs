@@ -43,6 +43,8 @@ pub(super) async fn load(visit: &Visit, queue: &str, batch: Option<Uuid>) -> Res
     data["matching"] = json!({
         "queue": (!queue.is_empty()).then_some(queue),
         "batch_id": batch,
+        "task": given("task"),
+        "exclude_children": given("hide_children").map(|_| true),
         "group_id": Some(visit.query.get("group")).filter(|group| !group.is_empty()),
         "singleton_key": given("key").map(|_| visit.query.get("key")),
         "text": given("search"),

@@ -1,7 +1,7 @@
 //! The search box. An ID leads straight to its page. Other text is looked for in names, keys and payloads.
 
 use axum::response::{IntoResponse, Redirect, Response};
-use millpond_api::response::{JobBatch, JobFlowStatus, JobList};
+use millpond_api::response::{JobBatch, JobFlowStatus, JobList, TaskList};
 use millpond_api::shape::parse_uuid;
 use serde_json::{Value, json};
 
@@ -45,6 +45,10 @@ pub(super) async fn serve(visit: &Visit) -> Result<Response> {
         data["by_id"] = describe_list(found)?;
     }
     data["by_key"] = describe_list(jobs(visit, json!({ "singleton_key": wanted })).await?)?;
+    if visit.uses("tasks") {
+        let path = with_query(&format!("tasks?page_size={SHOWN}"), &[("search", wanted)]);
+        data["tasks"] = json!(visit.api.get_as::<TaskList>(&path).await?.tasks);
+    }
     data["queues"] =
         visit.api.get(&with_query(&format!("overview?page_size={SHOWN}"), &[("search", wanted)])).await?;
     if !visit.hides_payloads() {

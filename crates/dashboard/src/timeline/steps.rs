@@ -1,6 +1,6 @@
 //! Turns a job's journal into rows.
 
-use millpond_api::response::{JobCall, JobStep, JobStepList, Time};
+use millpond_api::response::{Job, JobCall, JobStep, JobStepList, RunningStep, Time};
 use millpond_api::time;
 use millpond_api::words::{StepKind, StepState};
 use uuid::Uuid;
@@ -51,6 +51,26 @@ pub(super) fn rows(queue: &str, id: Uuid, steps: &[JobStep], job_end: Option<Tim
     shown.map(with_children).collect()
 }
 
+/// Returns a row for each step that the job's worker has reported as running, unless it has been stored since.
+pub(super) fn running(job: &Job, stored: &[JobStep]) -> Vec<Row> {
+    let has_ended = |running: &RunningStep| {
+        stored.iter().any(|step| {
+            (step.kind, &step.name, step.occurrence) == (StepKind::Run, &running.name, running.occurrence)
+                && step.end_time >= Some(running.start_time)
+        })
+    };
+    let row = |step: &RunningStep| Row {
+        key: format!("running {} {}", step.occurrence, step.name),
+        is_work: true,
+        ..Row::new(Kind::Step, numbered(&step.name, step.occurrence), "active", step.start_time, None)
+    };
+    job.running_steps.iter().flatten().filter(|step| !has_ended(step)).map(row).collect()
+}
+
+fn numbered(name: &str, occurrence: u32) -> String {
+    if occurrence > 1 { format!("{name} #{occurrence}") } else { name.to_owned() }
+}
+
 fn progress(call: &JobCall) -> Option<String> {
     let mut text = format!("{} of {} completed", number(call.completed.into()), number(call.total.into()));
     if call.failed > 0 {
@@ -67,8 +87,7 @@ fn row(step: &JobStep, job_end: Option<Time>) -> Row {
         StepKind::Call => (Kind::Call, "times out at"),
         StepKind::Signal => (Kind::Signal, "until"),
     };
-    let name =
-        if step.occurrence > 1 { format!("{} #{}", step.name, step.occurrence) } else { step.name.clone() };
+    let name = numbered(&step.name, step.occurrence);
     let (state, remark) = state(step, job_end.is_some());
     let end = if kind == Kind::Signal { Some(step.start_time) } else { step.end_time.or(job_end) };
     let is_pending = step.state == StepState::Pending && job_end.is_none();

@@ -149,7 +149,9 @@ impl Transaction<'_> {
             _ => row.dead_letter.as_ref().filter(|_| is_dead_letter(row)).map(|dead| dead.at),
         };
         let is_copy = matches!(origin, Some(Origin::Failed(failed)) if !self.has_expired(&failed));
+        let has_failed_caller = job.as_ref().map_or(Ok(false), |job| self.has_failed_caller(job))?;
         Ok(Trail {
+            has_failed_caller,
             attempts,
             job: job.map(|job| job.row.id),
             failed_at,
@@ -157,6 +159,18 @@ impl Transaction<'_> {
             redriven_as,
             ..Trail::default()
         })
+    }
+
+    fn has_failed_caller(&mut self, job: &Job) -> RuleResult<bool> {
+        let core = self.core;
+        let Some(caller) = job.row.called_by().filter(|_| job.state() == JobState::Failed) else {
+            return Ok(false);
+        };
+        let queue = core.job_queue(&caller.queue).ok().filter(|queue| core.reaches(queue.queue));
+        let Some(queue) = queue else { return Ok(false) };
+        let caller = self.load_id(queue, caller.id)?;
+        Ok(caller
+            .is_some_and(|caller| caller.state() == JobState::Failed && caller.row.redriven_as().is_none()))
     }
 
     fn trail_with_blocker(&mut self, row: &DeliveryRow) -> RuleResult<Trail> {

@@ -18,6 +18,7 @@ impl Core {
             ("pools", queues().any(|row| is_pool(row))),
             ("schedules", self.jobs.schedules.values().any(|row| self.reach.contains(&row.queue))),
             ("subscriptions", reaches_topics && self.subscriptions.len() > 0),
+            ("tasks", queues().any(|row| row.has_tasks())),
             ("topics", reaches_topics && !self.topics.is_empty()),
             ("triggers", reaches_topics && !self.triggers.is_empty()),
         ];

@@ -14,6 +14,7 @@ mod revisions;
 mod sources;
 mod standing;
 mod task_name;
+mod tasks;
 mod workflows;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ pub use self::options::{QueueOptions, Setting, SettingSet};
 pub(crate) use self::renewal::Declarers;
 use self::revisions::Revisions;
 pub(crate) use self::standing::Standing;
+pub use self::tasks::{TaskQuery, TaskView};
 pub(crate) use self::workflows::WorkflowCheck;
 use super::model::row::is_default;
 use crate::id::Sequence;

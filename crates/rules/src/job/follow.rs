@@ -77,6 +77,8 @@ pub enum JobEvent {
     Result {
         /// Its final state.
         state: JobState,
+        /// The name of its task.
+        task: Box<str>,
         /// Its result or error, as JSON.
         output: Option<Arc<str>>,
         /// Why its worker could not store that.
@@ -88,6 +90,10 @@ pub enum JobEvent {
     State {
         /// The state.
         state: JobState,
+        /// The status.
+        status: super::JobStatus,
+        /// The name of its task.
+        task: Box<str>,
         /// The number of the attempt that runs or is next, from 1.
         attempt: u32,
         /// What it is suspended for.

@@ -5,3 +5,4 @@ pub(super) mod id;
 pub(super) mod index;
 pub(super) mod row;
 pub(super) mod settings;
+pub(super) mod status;

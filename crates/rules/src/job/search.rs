@@ -82,6 +82,10 @@ pub struct Search {
     pub flow: Option<JobId>,
     /// Only the members of this batch.
     pub batch: Option<JobId>,
+    /// Only jobs of the task with this name.
+    pub task: Option<Box<str>>,
+    /// Whether to leave out the jobs that calls have sent.
+    pub excludes_children: bool,
     /// Only jobs in one of these states. Default: any.
     pub states: Vec<StateFilter>,
     /// Only jobs that are suspended for a step of one of these kinds, or with `None` not suspended. Default: any.
@@ -116,6 +120,8 @@ impl Default for Search {
             group: None,
             flow: None,
             batch: None,
+            task: None,
+            excludes_children: false,
             waiting_for: Vec::new(),
             states,
             created,
@@ -160,8 +166,10 @@ impl Search {
         self.waiting_for.is_empty() || self.waiting_for.contains(&kind)
     }
 
-    fn matches(&self, job: &Job) -> bool {
+    fn matches(&self, job: &Job, task: &str) -> bool {
         self.allows(job.delivery.state)
+            && self.task.as_deref().is_none_or(|wanted| wanted == task)
+            && !(self.excludes_children && job.row.called_by().is_some())
             && (self.states.is_empty() || self.states.iter().any(|wanted| wanted.matches(job)))
             && self.allows_wait(job.row.suspension(&job.delivery).map(|suspension| suspension.kind))
             && (self.key.is_none() || self.key == job.row.key)
@@ -287,6 +295,11 @@ impl Core {
             let mut range =
                 self.rehearse(stamp, |transaction| transaction.range_of(search, searching.end))?;
             let mut queues = queues.clone();
+            if let Some(task) = &search.task {
+                queues.retain(|queue| {
+                    self.jobs.queues.get(queue).is_some_and(|row| self.may_have_task(row, task))
+                });
+            }
             if let Some(id) = search.batch {
                 let batch = self.rehearse(stamp, |transaction| transaction.get_batch(id))?.row;
                 queues.retain(|queue| batch.pending.contains_key(queue));
@@ -349,7 +362,7 @@ impl Transaction<'_> {
                 has_more = false;
                 break;
             }
-            if let Some(job) = job.filter(|job| search.matches(job)) {
+            if let Some(job) = job.filter(|job| search.matches(job, self.core.task_of(job))) {
                 if jobs.len() == search.limit || search.contents && bytes >= PAGE_BYTES {
                     has_more = true;
                     break;

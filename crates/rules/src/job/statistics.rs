@@ -42,6 +42,10 @@ impl Bins {
         other.0.iter().enumerate().for_each(|(bin, count)| self.add_to(bin, *count));
     }
 
+    fn total(&self) -> u64 {
+        self.0.iter().sum()
+    }
+
     /// Returns all 48 counts.
     #[must_use]
     pub fn counts(&self) -> Vec<u64> {
@@ -51,7 +55,7 @@ impl Bins {
     /// Returns a percentile (1 to 100) in seconds, interpolated geometrically, or `None` if the histogram is empty.
     #[must_use]
     pub fn percentile(&self, percent: f64) -> Option<f64> {
-        let target = percent / 100.0 * self.0.iter().sum::<u64>() as f64;
+        let target = percent / 100.0 * self.total() as f64;
         let mut seen = 0.0;
         for (bin, count) in self.0.iter().enumerate().filter(|(_, count)| **count > 0) {
             let count = *count as f64;
@@ -114,10 +118,51 @@ pub struct Sample {
     pub totals: Throughput,
     /// The length of the interval. `None` for the first sample, and after a gap of more than two hours.
     pub interval: Option<Span>,
-    /// How long the messages that finished in the interval waited for their last attempt.
+    /// How long the runs that ended in the interval had waited. Outside tasks, an attempt that is retried does not count.
     pub wait: Bins,
-    /// How long that attempt ran.
+    /// How long they ran.
     pub run: Bins,
+    /// The same for the 50 tasks with the most runs, in a queue whose payloads name their tasks.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tasks: BTreeMap<Box<str>, TaskSample>,
+}
+
+/// The runs of one task that ended in an interval.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TaskSample {
+    /// The number that completed their job.
+    pub completed: u64,
+    /// The number that failed it for good.
+    pub failed: u64,
+    /// How long they had waited.
+    pub wait: Bins,
+    /// How long they ran.
+    pub run: Bins,
+}
+
+impl Sample {
+    /// Returns it with the outcomes and times of one task of this queue. Its other counts stay the queue's.
+    #[must_use]
+    pub fn of_task(&self, queue: &str, task: &str) -> Self {
+        if self.tasks.is_empty() && task == queue {
+            return self.clone();
+        }
+        let TaskSample { completed, failed, wait, run } = self.tasks.get(task).cloned().unwrap_or_default();
+        Self {
+            deltas: Throughput { completed, failed, ..self.deltas },
+            wait,
+            run,
+            tasks: BTreeMap::new(),
+            ..*self
+        }
+    }
+
+    /// Returns the approximate size of its tasks in memory.
+    pub(in crate::job) fn tasks_bytes(&self) -> usize {
+        let bins = |task: &TaskSample| (task.wait.0.len() + task.run.0.len()) * size_of::<u64>();
+        self.tasks.iter().map(|(name, task)| size_of::<TaskSample>() + name.len() + bins(task)).sum()
+    }
 }
 
 /// How the gauges in a bucket are combined.

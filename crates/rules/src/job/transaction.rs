@@ -150,6 +150,8 @@ pub(crate) enum Tally {
     LimitUsedUntil(LimitNumber, Timestamp),
     /// A SQL transaction holds this lease past its deadline.
     Prolonged(LeaseKey, Timestamp),
+    /// A run has ended, and its job is queued again. Contains the leased delivery and the job's start time.
+    Ran(Box<DeliveryRow>, Timestamp),
     /// The job of a schedule has finished, or is queued again. Contains the job and its final state, if any.
     Scheduled(Arc<JobRow>, Option<JobState>),
     Sent,
@@ -489,7 +491,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Returns the job with an ID, unless its retention has ended.
-    pub(super) fn load_id(&mut self, queue: &Arc<JobQueueRow>, id: JobId) -> RuleResult<Option<Job>> {
+    pub(crate) fn load_id(&mut self, queue: &Arc<JobQueueRow>, id: JobId) -> RuleResult<Option<Job>> {
         Ok(self.load_stored(queue, id)?.filter(|job| !self.has_expired(job)))
     }
 

@@ -159,6 +159,7 @@ impl Reach {
             C::Flow(jobs) => jobs.iter().try_for_each(|own| self.check_job(&own.queue, &own.job.options)),
             C::Follow { jobs, .. } => self.check_all(jobs.iter().map(|job| &job.queue)),
             C::ListSchedules { queue, .. } => self.check_all(queue),
+            C::ListTasks(query) => self.check_all(&query.queue),
             C::Publish { job, .. } => self.check_options(&job.options),
             C::PutSchedule(queue, schedule) => self.check_job(queue, &schedule.job.options),
             C::Redrive(queue, redrive) => self.check(queue).and(self.check_all(&redrive.destination)),

@@ -55,6 +55,7 @@ mod step_failures;
 mod step_receipts;
 mod steps;
 mod streams;
+mod tasks;
 mod trace_context;
 mod workers;
 mod workflows;

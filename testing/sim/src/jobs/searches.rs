@@ -29,6 +29,8 @@ impl Workload {
             group: self.maybe(150, |own| own.group().id),
             flow: self.maybe(150, |own| own.random.pick(&flows).copied()).flatten(),
             batch: None,
+            task: None,
+            excludes_children: false,
             states: self
                 .maybe(600, |own| states.filter(|_| own.random.chance(300)).collect())
                 .unwrap_or_default(),

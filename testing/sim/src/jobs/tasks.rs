@@ -5,6 +5,7 @@
 //! `uploads.rs` that a batch accounts for every job that is offered to it.
 
 mod declarations;
+mod names;
 mod uploads;
 
 use millpond_rules::job::{Fetch, JobAction, JobState};
@@ -62,7 +63,7 @@ impl Simulation for World {
                 8..12 => self.upload(),
                 12..15 => self.fetch(),
                 15..19 => self.settle(),
-                _ => self.rest(),
+                _ => self.rest().and_then(|()| self.check_names()),
             }?;
         }
         self.rest()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use millpond_client::Error;
-use millpond_client::jobs::{JobTarget, Jobs};
+use millpond_client::jobs::{Job, JobState, JobTarget, Jobs};
 use serde_json::json;
 
 use super::failure::failed;
@@ -14,17 +14,17 @@ use super::{id, input};
 use crate::commands::Common;
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::count_of;
+use crate::output::{count_of, notice};
 use crate::reading::REQUEST_MIB_MAX;
 use crate::value;
 
 #[derive(Debug, Args)]
 pub(crate) struct Targets {
-    /// ID or full name of the job queue
+    /// ID or full name of the job queue, or only one job's UUID, to search every queue
     queue: String,
 
     /// Up to 1000 job IDs, each a UUID or msg_…; ID@GENERATION, as `job fetch` prints it, applies only to that attempt
-    #[arg(required = true, value_name = "JOB", value_parser = target)]
+    #[arg(value_name = "JOB", value_parser = target)]
     jobs: Vec<JobTarget>,
 
     #[command(flatten)]
@@ -51,7 +51,19 @@ struct Wording {
 }
 
 impl Targets {
-    pub(super) async fn cancel(&self) -> Outcome {
+    /// Finds the queue of a job that is given alone. Every command calls this first.
+    async fn locate(&mut self, verb: &str) -> Outcome<()> {
+        if self.jobs.is_empty() {
+            let job =
+                target(&self.queue).map_err(|why| Failure::usage(format!("cannot {verb} this job"), why))?;
+            self.queue = id::queue_of(&self.common.client()?.jobs(), &job.id, &format!("job {verb}")).await?;
+            self.jobs = vec![job];
+        }
+        Ok(())
+    }
+
+    pub(super) async fn cancel(mut self) -> Outcome {
+        self.locate("cancel").await?;
         let wording = Wording { verb: "cancel", done: "cancelled", states: "queued or active" };
         self.change(&wording, self.jobs.clone(), async |api, jobs| api.cancel(&self.queue, jobs).await).await
     }
@@ -114,7 +126,8 @@ pub(crate) struct Requeue {
 }
 
 impl Requeue {
-    pub(super) async fn resume(&self) -> Outcome {
+    pub(super) async fn resume(mut self) -> Outcome {
+        self.targets.locate("resume").await?;
         let wording = Wording { verb: "resume", done: "resumed", states: "cancelled" };
         let queue = &self.targets.queue;
         self.targets.change(&wording, self.jobs(), async |api, jobs| api.resume(queue, jobs).await).await
@@ -141,16 +154,43 @@ pub(crate) struct Retry {
 }
 
 impl Retry {
-    pub(super) async fn run(&self) -> Outcome {
+    pub(super) async fn run(mut self) -> Outcome {
+        self.requeue.targets.locate("retry").await?;
         let wording = Wording { verb: "retry", done: "retried", states: "failed and not yet redriven" };
         let targets = &self.requeue.targets;
-        if self.repair.is_given() {
-            return self.repair.run(&targets.common, &targets.queue, &targets.jobs).await;
+        let exit = if self.repair.is_given() {
+            self.repair.run(&targets.common, &targets.queue, &targets.jobs).await?
+        } else {
+            let mut jobs = self.requeue.jobs();
+            jobs.iter_mut().for_each(|job| job.steps.clone_from(&self.steps));
+            targets.change(&wording, jobs, async |api, jobs| api.retry(&targets.queue, jobs).await).await?
+        };
+        if let [job] = &targets.jobs[..]
+            && let Some(caller) =
+                failed_caller(&targets.common.client()?.jobs(), &targets.queue, &job.id).await
+        {
+            notice(&format!(
+                "its caller has failed too; retry that with `millpond job retry {} {}`",
+                caller.queue, caller.id
+            ));
         }
-        let mut jobs = self.requeue.jobs();
-        jobs.iter_mut().for_each(|job| job.steps.clone_from(&self.steps));
-        targets.change(&wording, jobs, async |api, jobs| api.retry(&targets.queue, jobs).await).await
+        Ok(exit)
     }
+}
+
+/// Returns the top of the chain of failed jobs that have called a job. It is only a hint, so one that cannot be read ends it.
+async fn failed_caller(api: &Jobs, queue: &str, id: &str) -> Option<Job> {
+    let mut next = api.get(queue, id).await.ok()?.caller;
+    let mut top = None;
+    // The bound ends a cycle of reused IDs.
+    for _ in 0..next.as_ref()?.depth {
+        let Some(caller) = next else { break };
+        let found = api.get(&caller.queue, &caller.id).await.ok();
+        let Some(failed) = found.filter(|job| job.state == JobState::Failed) else { break };
+        next = failed.caller.clone();
+        top = Some(failed);
+    }
+    top
 }
 
 #[derive(Debug, Args)]
@@ -168,7 +208,8 @@ pub(crate) struct Complete {
 }
 
 impl Complete {
-    pub(super) async fn run(&self) -> Outcome {
+    pub(super) async fn run(mut self) -> Outcome {
+        self.targets.locate("complete").await?;
         let queue = &self.targets.queue;
         let jobs = self.targets.with_output(self.output.as_deref()).await?;
         let states = if self.include_queued { "queued or active" } else { "active" };
@@ -199,7 +240,8 @@ pub(crate) struct Fail {
 }
 
 impl Fail {
-    pub(super) async fn run(&self) -> Outcome {
+    pub(super) async fn run(mut self) -> Outcome {
+        self.targets.locate("fail").await?;
         let queue = &self.targets.queue;
         let mut jobs = self.targets.with_output(self.output.as_deref()).await?;
         jobs.iter_mut().for_each(|job| job.delay = self.delay);
@@ -224,7 +266,8 @@ pub(crate) struct Release {
 }
 
 impl Release {
-    pub(super) async fn run(&self) -> Outcome {
+    pub(super) async fn run(mut self) -> Outcome {
+        self.targets.locate("release").await?;
         let mut jobs = self.targets.jobs.clone();
         jobs.iter_mut().for_each(|job| job.delay = self.delay);
         let wording = Wording { verb: "release", done: "released", states: "active" };
@@ -244,7 +287,8 @@ pub(crate) struct Delete {
 }
 
 impl Delete {
-    pub(super) async fn run(&self) -> Outcome {
+    pub(super) async fn run(mut self) -> Outcome {
+        self.targets.locate("delete").await?;
         let Targets { queue, jobs, .. } = &self.targets;
         let what = format!("delete jobs of {queue}");
         self.confirm.check(&what)?;

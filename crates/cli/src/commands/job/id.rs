@@ -29,6 +29,19 @@ fn hyphenated(id: &str) -> String {
     [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]].join("-")
 }
 
+/// Returns the queue and the ID of a job that is given as `QUEUE JOB`, or only by its UUID.
+pub(super) async fn locate<'a>(
+    jobs: &Jobs,
+    first: &'a str,
+    second: Option<&'a str>,
+    command: &str,
+) -> Outcome<(String, &'a str)> {
+    match second {
+        Some(id) => Ok((first.to_owned(), id)),
+        None => Ok((queue_of(jobs, first, command).await?, first)),
+    }
+}
+
 /// Returns the one queue of the environment that has a job with this UUID. The advice names `command`.
 pub(crate) async fn queue_of(jobs: &Jobs, id: &str, command: &str) -> Outcome<String> {
     let what = format!("find job {id}");

@@ -1,7 +1,7 @@
 //! `millpond job list`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use millpond_client::Error;
@@ -10,11 +10,15 @@ use millpond_rules::evidence::error_summary;
 use serde_json::value::RawValue;
 
 use super::failure::failed;
-use super::{id, input, show, state};
+use super::{id, input, state};
 use crate::commands::{Common, first_pages};
 use crate::exit::{Exit, Outcome};
-use crate::output::{Table, abbreviated, notice, when};
+use crate::output::{Table, abbreviated_to, ago, duration, notice};
 use crate::value;
+
+const DETAIL: &str = "DATA OR ERROR";
+/// Keeps a line with a short task name within 120 columns.
+const DETAIL_CHARS_MAX: usize = 36;
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
@@ -29,12 +33,20 @@ pub(crate) struct List {
     #[arg(long, value_name = "BATCH", conflicts_with = "flow", value_parser = value::not_blank)]
     batch: Option<String>,
 
+    /// Only jobs of this task
+    #[arg(long, value_name = "TASK", value_parser = value::not_blank)]
+    task: Option<String>,
+
+    /// Leave out the jobs that calls have sent
+    #[arg(long)]
+    hide_children: bool,
+
     /// Only jobs of this group
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
 
     /// Only jobs in this state; can be repeated or comma-separated; deferred includes waiting [default: all]
-    #[arg(long = "state", value_name = "STATE", value_delimiter = ',', value_parser = [&state::QUEUED[..], JobState::NAMES].concat())]
+    #[arg(long = "state", visible_alias = "status", value_name = "STATE", value_delimiter = ',', value_parser = [&state::QUEUED[..], JobState::NAMES].concat())]
     states: Vec<String>,
 
     /// Only jobs that are suspended for this; can be repeated or comma-separated
@@ -99,7 +111,7 @@ impl List {
         }
         let (found, more) = self.find(&jobs, Some(queue), query).await.map_err(failed)?;
         let empty = format!("no matching jobs in {queue}");
-        self.print(&found, show::table(&found, |job| job.id.clone()), &empty)?;
+        self.common.format.list(&found, &table(&found), &empty)?;
         if let (true, Some(last)) = (more, found.last()) {
             notice(&format!("more jobs may exist; raise --max COUNT, or continue with --after {}", last.id));
         }
@@ -109,18 +121,7 @@ impl List {
     async fn list_all(&self, jobs: &Jobs) -> Outcome {
         let (found, more) =
             self.find(jobs, None, self.query()).await.map_err(|error| failed("list jobs", &error))?;
-        let mut table = Table::new(&["QUEUE", "JOB", "STATE", "CREATED", "FINISHED", "DATA"]);
-        for job in &found {
-            table.row([
-                job.queue.clone(),
-                job.id.clone(),
-                state::cell(job),
-                when(job.create_time),
-                job.finish_time.map(when).unwrap_or_default(),
-                abbreviated(job.data.get()),
-            ]);
-        }
-        self.print(&found, table, "no matching jobs")?;
+        self.common.format.list(&found, &table(&found), "no matching jobs")?;
         if more {
             notice("more jobs may exist; raise --max COUNT");
         }
@@ -148,7 +149,7 @@ impl List {
             more |= has_more;
         }
         more |= stored.len() > self.max as usize;
-        let mut table = Table::new(&["REF", "QUEUE", "JOB", "STATE", "DEPENDS ON", "DATA"]);
+        let mut table = Table::new(&["REF", "QUEUE", "JOB", "STATUS", "DEPENDS ON", DETAIL]);
         let matching = members
             .iter()
             .filter_map(|member| Some((member, stored.remove(&(member.queue.as_str(), member.id.clone()))?)));
@@ -160,30 +161,22 @@ impl List {
                 member.id.clone(),
                 state::cell(&job),
                 member.depends_on.join(", "),
-                abbreviated(job.data.get()),
+                detail(&job),
             ]);
             found.push(job);
         }
-        self.print(&found, table, &format!("no matching jobs in flow {flow}"))?;
+        self.common.format.list(&found, &table, &format!("no matching jobs in flow {flow}"))?;
         if more {
             notice("more jobs may exist; raise --max COUNT");
         }
         Ok(Exit::Done)
     }
 
-    /// Prints jobs. Their table gains the error of each that has failed or waits for a retry.
-    fn print(&self, jobs: &[Job], mut table: Table, empty: &str) -> Outcome {
-        let error = |job: &Job| match (&job.state, &job.output) {
-            (JobState::Failed | JobState::Retry, Some(output)) => abbreviated(&error_summary(output.get())),
-            _ => String::new(),
-        };
-        table.optional_column("ERROR", jobs.iter().map(error).collect());
-        self.common.format.list(jobs, &table, empty)
-    }
-
     fn query(&self) -> JobQuery {
         let mut query = JobQuery::default();
         query.singleton_key = self.singleton_key.clone();
+        query.task = self.task.clone();
+        query.exclude_children = self.hide_children;
         query.data = self.contains.clone();
         query.batch_id = self.batch.clone();
         query.group_id = self.group.clone();
@@ -232,5 +225,34 @@ impl List {
             Ok((page.jobs, page.next_page_token))
         });
         listed.await
+    }
+}
+
+fn table(jobs: &[Job]) -> Table {
+    let mut table = Table::new(&["JOB", "TASK", "STATUS", "CREATED", "DURATION", DETAIL]);
+    for job in jobs {
+        let task = job.task.as_ref().unwrap_or(&job.queue).clone();
+        let length = length(job).map(duration).unwrap_or_default();
+        table.row([job.id.clone(), task, state::cell(job), ago(job.create_time), length, detail(job)]);
+    }
+    table
+}
+
+/// Returns the time from a job's start to its end or the present. From ten seconds on, it has only whole ones.
+fn length(job: &Job) -> Option<Duration> {
+    let has_run = job.finish_time.is_some() || job.state == JobState::Active;
+    let start = job.first_start_time.or(job.start_time.filter(|_| has_run))?;
+    let length = job.finish_time.unwrap_or_else(SystemTime::now).duration_since(start).unwrap_or_default();
+    let millis = Duration::from_millis(length.as_millis() as u64);
+    Some(if length.as_secs() < 10 { millis } else { Duration::from_secs(length.as_secs()) })
+}
+
+/// Returns the start of the error of a job that has failed or waits for a retry, and otherwise that of its payload.
+fn detail(job: &Job) -> String {
+    match (&job.state, &job.output) {
+        (JobState::Failed | JobState::Retry, Some(output)) => {
+            abbreviated_to(&error_summary(output.get()), DETAIL_CHARS_MAX)
+        }
+        _ => abbreviated_to(job.data.get(), DETAIL_CHARS_MAX),
     }
 }

@@ -5,7 +5,7 @@ use std::iter::Peekable;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Arg, Args};
 use millpond_client::jobs::{NewJob, Refusal, SentJob};
 use serde_json::value::RawValue;
 
@@ -30,6 +30,7 @@ const BATCH_BYTES: usize = 4 << 20;
 const REFUSALS_SHOWN: usize = 10;
 
 #[derive(Debug, Args)]
+#[command(mut_args = wait_for_one)]
 pub(crate) struct Send {
     /// ID or full name of the job queue
     queue: String,
@@ -115,7 +116,15 @@ fn set_aside(records: Records<impl BufRead>, name: &str) -> Outcome<(usize, Repl
     Ok((count, spool.replay().map_err(|error| reading::unreadable(name, &error))?))
 }
 
-/// The flags that `job send` and `send` share.
+/// Refuses the flags that wait for a job beside those that send a file of them.
+pub(crate) fn wait_for_one(argument: Arg) -> Arg {
+    match argument.get_id().as_str() {
+        "wait" | "wait_timeout" => argument.conflicts_with_all(["file", "split"]),
+        _ => argument,
+    }
+}
+
+/// The flags that `job send`, `send` and `task run` share.
 #[derive(Debug, Args)]
 pub(crate) struct JobFlags {
     #[command(flatten)]
@@ -132,11 +141,11 @@ pub(crate) struct JobFlags {
     id: Option<String>,
 
     /// Wait until the job finishes and print its output instead of its ID; exit with 4 if it fails or is cancelled
-    #[arg(long, conflicts_with_all = ["file", "split"])]
+    #[arg(long)]
     wait: bool,
 
     /// Stop waiting after this long, without cancelling the job [default: no limit]
-    #[arg(long, value_name = "DURATION", value_parser = value::duration, requires = "wait", conflicts_with_all = ["file", "split"])]
+    #[arg(long, value_name = "DURATION", value_parser = value::duration, requires = "wait")]
     wait_timeout: Option<Duration>,
 }
 

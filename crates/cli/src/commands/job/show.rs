@@ -33,10 +33,7 @@ pub(crate) struct Show {
 impl Show {
     pub(super) async fn run(&self) -> Outcome {
         let jobs = self.common.client()?.jobs();
-        let (queue, id) = match &self.id {
-            Some(id) => (self.queue_or_id.clone(), id),
-            None => (id::queue_of(&jobs, &self.queue_or_id, "job show").await?, &self.queue_or_id),
-        };
+        let (queue, id) = id::locate(&jobs, &self.queue_or_id, self.id.as_deref(), "job show").await?;
         let failed = |error| failed(&format!("show job {id}"), &error);
         let job = jobs.get(&queue, id).await.map_err(failed)?;
         if self.data {
@@ -89,7 +86,12 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference], jour
         ("id", job.id.clone()),
         ("message id", job.message_id.clone()),
         ("queue", job.queue.clone()),
-        ("state", state::name(job).to_owned()),
+        ("task", job.task.clone().unwrap_or_default()),
+        ("status", state::name(job).to_owned()),
+        (
+            "running",
+            job.running_steps.iter().map(|step| format!("{:?}", step.name)).collect::<Vec<_>>().join(", "),
+        ),
         ("replaced by", survivor::id(job).unwrap_or_default()),
         ("lease", job.lease_generation.map(|_| lease(job)).unwrap_or_default()),
         ("progress", json(job.progress.as_deref())),
@@ -164,7 +166,7 @@ pub(super) fn lease(job: &Job) -> String {
 
 /// Returns a table in which `name` identifies each job.
 pub(super) fn table(jobs: &[Job], name: impl Fn(&Job) -> String) -> Table {
-    let mut table = Table::new(&["JOB", "STATE", "PRIORITY", "RETRIES", "KEY", "CREATED", "DATA"]);
+    let mut table = Table::new(&["JOB", "STATUS", "PRIORITY", "RETRIES", "KEY", "CREATED", "DATA"]);
     for job in jobs {
         table.row([
             name(job),

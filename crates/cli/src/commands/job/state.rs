@@ -10,9 +10,12 @@ pub(super) const QUEUED: [&str; 4] = ["ready", "waiting", "deferred", "blocked"]
 /// What a job in the state `waiting` waits for. The API counts it as deferred.
 pub(super) const AWAITED: [StepKind; 2] = [StepKind::Wait, StepKind::Call];
 
-/// Returns the name of a job's state.
+/// Returns a job's status.
 pub(crate) fn name(job: &Job) -> &str {
-    // Comparing with `create_time` too keeps a new job ready when this machine's clock is behind the server's.
+    if let Some(status) = &job.status {
+        return status.as_str();
+    }
+    // A server before 0.6.0 does not say it. Comparing with `create_time` too keeps a new job ready when this machine's clock is behind the server's.
     let is_deferred = job.start_at > job.create_time.max(SystemTime::now());
     let is_waiting = is_deferred && job.waiting_for.as_ref().is_some_and(|wait| AWAITED.contains(&wait.kind));
     match &job.state {

@@ -8,19 +8,20 @@ use serde_json::value::RawValue;
 
 use super::calls::{self, Caller};
 use super::failure::failed;
-use super::input;
+use super::{id, input};
 use crate::commands::{Common, attempts};
 use crate::exit::{Exit, Outcome};
 use crate::output::{Table, abbreviated, duration, notice, safe, when};
 
 #[derive(Debug, Args)]
 pub(crate) struct Steps {
-    /// ID or full name of the job queue
-    queue: String,
+    /// ID or full name of the job queue, or only a job's UUID, to search every queue
+    #[arg(value_name = "QUEUE")]
+    queue_or_id: String,
 
     /// ID of the job: its UUID or msg_…
     #[arg(value_name = "JOB")]
-    id: String,
+    id: Option<String>,
 
     #[command(flatten)]
     common: Common,
@@ -29,11 +30,12 @@ pub(crate) struct Steps {
 impl Steps {
     pub(super) async fn run(&self) -> Outcome {
         let jobs = self.common.client()?.jobs();
-        let failed = |error| failed(&format!("list the steps of job {}", self.id), &error);
-        let steps = jobs.steps(&self.queue, &self.id).await.map_err(failed)?;
+        let (queue, id) = id::locate(&jobs, &self.queue_or_id, self.id.as_deref(), "job steps").await?;
+        let failed = |error| failed(&format!("list the steps of job {id}"), &error);
+        let steps = jobs.steps(&queue, id).await.map_err(failed)?;
         let job_has_ended =
-            steps.iter().any(awaits_retry) && self.job_has_ended(&jobs).await.map_err(failed)?;
-        let caller = Caller { jobs: &jobs, queue: &self.queue, id: &self.id };
+            steps.iter().any(awaits_retry) && has_ended(&jobs, &queue, id).await.map_err(failed)?;
+        let caller = Caller { jobs: &jobs, queue: &queue, id };
         let mut rows = Vec::new();
         let mut is_partial = false;
         for step in steps.iter().filter(|_| !self.common.format.json) {
@@ -42,19 +44,19 @@ impl Steps {
             rows.push(Row::of_step(step, job_has_ended));
             rows.extend(children.iter().map(Row::of_child));
         }
-        self.common.format.list(&steps, &table(&rows), &format!("job {} has no steps", self.id))?;
+        self.common.format.list(&steps, &table(&rows), &format!("job {id} has no steps"))?;
         if is_partial {
-            notice(&format!("list all called jobs with `millpond job calls {} {}`", self.queue, self.id));
+            notice(&format!("list all called jobs with `millpond job calls {queue} {id}`"));
         }
         Ok(Exit::Done)
     }
+}
 
-    async fn job_has_ended(&self, jobs: &Jobs) -> Result<bool, Error> {
-        match jobs.get(&self.queue, &self.id).await {
-            // A worker's key can list the steps of a job that it cannot read.
-            Err(error) if matches!(error.code(), Some(ErrorCode::CredentialScope)) => Ok(false),
-            job => Ok(job?.state.is_finished()),
-        }
+async fn has_ended(jobs: &Jobs, queue: &str, id: &str) -> Result<bool, Error> {
+    match jobs.get(queue, id).await {
+        // A worker's key can list the steps of a job that it cannot read.
+        Err(error) if matches!(error.code(), Some(ErrorCode::CredentialScope)) => Ok(false),
+        job => Ok(job?.state.is_finished()),
     }
 }
 

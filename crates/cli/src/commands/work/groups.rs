@@ -13,10 +13,10 @@ use tokio::process::Child;
 use super::watchdog;
 
 /// A command's process groups, killed on drop unless `let_go` was called.
-pub(super) struct Groups(Vec<Pid>);
+pub(crate) struct Groups(Vec<Pid>);
 
 impl Groups {
-    pub(super) fn of(child: &Child) -> Self {
+    pub(crate) fn of(child: &Child) -> Self {
         let mut groups = Self(Vec::new());
         if let Some(own) = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
             groups.add(own);
@@ -46,7 +46,13 @@ impl Groups {
         }
     }
 
-    pub(super) fn have_processes(&mut self) -> bool {
+    /// Signals only the command's own group, as a terminal does.
+    pub(crate) fn signal_own(&mut self, signal: Signal) {
+        self.forget_empty();
+        let _ = self.0.first().map(|group| kill_process_group(*group, signal));
+    }
+
+    pub(crate) fn have_processes(&mut self) -> bool {
         self.forget_empty();
         !self.0.is_empty()
     }

@@ -23,10 +23,10 @@ const NAME: &str = "work-watchdog";
 static PROCESS: Mutex<Option<Child>> = Mutex::new(None);
 
 /// The worker's handle on its watchdog. Dropping it ends the watchdog and waits for it.
-pub(super) struct Watchdog(());
+pub(crate) struct Watchdog(());
 
 impl Watchdog {
-    pub(super) fn start() -> io::Result<Self> {
+    pub(crate) fn start() -> io::Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
         command
             .arg0(NAME)

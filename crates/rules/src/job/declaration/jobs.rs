@@ -200,10 +200,8 @@ impl Job {
         if self.row.renamed || task == self.row.task {
             return Ok(());
         }
-        let is_declared =
-            |name: &str| self.queue.declaration.as_ref().is_some_and(|own| own.tasks.contains_key(name));
-        if task.iter().chain(&self.row.task).any(|name| is_declared(name)) {
-            let own = self.row.task.as_deref().unwrap_or("which is none");
+        if task.iter().chain(&self.row.task).any(|name| self.queue.declares(name)) {
+            let own = self.named_task().unwrap_or("which is none");
             let value = task.as_deref().unwrap_or("missing");
             return Err(Rejection::out_of_range("data.task", value, format!("the job's own task, {own}")));
         }

@@ -13,7 +13,7 @@ use crate::id::QueueNumber;
 use crate::job::limits::PAGE_BYTES;
 use crate::job::model::row::is_default;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{JobId, JobKey, JobOutcome, JobRow, JobState, OutputPage, Relation, Suspension};
+use crate::job::{JobId, JobKey, JobOutcome, JobRow, JobState, JobStatus, OutputPage, Relation, Suspension};
 
 /// A job's place in its flow.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -39,6 +39,8 @@ pub struct FlowMember {
     pub row: Arc<JobRow>,
     /// Its state.
     pub state: JobState,
+    /// Its status.
+    pub status: JobStatus,
     /// What it waits for, if it is suspended.
     pub suspension: Option<Suspension>,
     /// The positions of its parents in the list of a whole flow.
@@ -93,6 +95,7 @@ impl Transaction<'_> {
             queue,
             row,
             state: job.state(),
+            status: job.row.status(&job.delivery),
             suspension: job.row.suspension(&job.delivery).cloned(),
             parents: Vec::new(),
             output: None,

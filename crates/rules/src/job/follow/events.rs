@@ -48,7 +48,7 @@ impl Job {
         let time =
             if self.state() > JobState::Active { Some(self.delivery.due_at) } else { self.deferred_until() };
         snapshot_digest(&[
-            digest(self.identity_digest(), self.state().word()),
+            digest(self.identity_digest(), if self.is_blocked() { "blocked" } else { self.state().word() }),
             self.delivery.delivery_count.into(),
             time.unwrap_or_default().as_millis().cast_unsigned(),
             self.row.suspension(&self.delivery).map_or(0, |wait| digest(0, &wait.name)),
@@ -118,7 +118,7 @@ impl Viewer {
         if !self.is_done() {
             match self.job.state() {
                 // A run starts before its chunks. Every other state follows them.
-                JobState::Active => self.add_state(),
+                JobState::Active => self.add_state(transaction),
                 JobState::Created | JobState::Retry => {}
                 _ => self.cursor.state = 0,
             }
@@ -138,7 +138,7 @@ impl Viewer {
         self.events.push((self.cursor, event));
     }
 
-    fn add_state(&mut self) {
+    fn add_state(&mut self, transaction: &Transaction<'_>) {
         let job = &self.job;
         if self.cursor.state == job.state_digest() {
             return;
@@ -147,6 +147,8 @@ impl Viewer {
         self.cursor.position = 0;
         self.add(JobEvent::State {
             state: job.state(),
+            status: job.row.status(&job.delivery),
+            task: transaction.core.task_of(job).into(),
             attempt: job.delivery.delivery_count.saturating_add(job.state().is_queued().into()),
             waiting_for: job.row.suspension(&job.delivery).cloned(),
             start_at: job.deferred_until(),
@@ -228,13 +230,14 @@ impl Viewer {
             self.cursor.state = self.job.state_digest();
             self.add(JobEvent::Result {
                 state,
+                task: transaction.core.task_of(&self.job).into(),
                 output,
                 output_error: self.job.row.output_error.clone(),
                 null_output: self.job.row.null_output,
             });
             return Ok(());
         }
-        self.add_state();
+        self.add_state(transaction);
         let position = transaction.position_in(lines, &self.job)?;
         if let Some(position) = position.filter(|new| new.digest() != self.cursor.position) {
             self.cursor.position = position.digest();

@@ -54,6 +54,9 @@ impl Job {
             queue.rate_skips_resumes || queue.group_rate_skips_resumes || queue.limit.is_some();
         let is_apart = may_skip_limit && !self.row.has_step_to_retry();
         self.edit().resumption = Some(if is_apart { Resumption::Apart } else { Resumption::InLine });
+        if self.row.journal.as_ref().is_some_and(|journal| journal.first_run_at.is_none()) {
+            self.journal_mut().first_run_at = Some(self.delivery.leased_at);
+        }
     }
 
     pub(in crate::job) fn end_resumption(&mut self) {

@@ -67,6 +67,9 @@ pub struct Journal {
     /// How many of a workflow's steps have failed and will be tried again.
     #[serde(skip_serializing_if = "is_default")]
     pub steps_to_retry: u32,
+    /// The start of the run that first ended in a suspension.
+    #[serde(skip_serializing_if = "is_default")]
+    pub first_run_at: Option<Timestamp>,
     /// The time of the first of the job's consecutive departures.
     #[serde(skip_serializing_if = "is_default")]
     pub departed_at: Option<Timestamp>,

@@ -334,7 +334,7 @@ impl JobValue {
             }
             Self::Page(page) => page.size_bytes() as usize,
             Self::Report(report) => report.size_bytes(),
-            Self::Sample(_) => size_of::<Sample>() + 768,
+            Self::Sample(sample) => size_of::<Sample>() + 768 + sample.tasks_bytes(),
             Self::Sources(sources) => sources.iter().map(ChunkSource::held_bytes).sum(),
             Self::Step(step) => {
                 size_of::<StepRow>()

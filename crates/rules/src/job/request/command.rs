@@ -11,7 +11,7 @@ use crate::job::worker::Worker;
 use crate::job::{
     AddMembers, ChildQuery, CircuitBreaker, Declare, ExternalBatch, FollowedJob, JobEdit, JobGroup, JobId,
     JobOptions, JobState, LimitSettings, NewBatch, NewCall, NewRepair, NewReport, NewSchedule, NewSignal,
-    NewStep, OnParentFailure, Policy, RateLimit, Search, SettingSet, Span, WorkflowVersions,
+    NewStep, OnParentFailure, Policy, RateLimit, Search, SettingSet, Span, TaskQuery, WorkflowVersions,
 };
 use crate::time::Timestamp;
 
@@ -88,6 +88,8 @@ pub enum JobCommand {
     ListQueues { after: Option<Box<str>>, limit: usize },
     /// Lists up to `limit` schedules, of one queue or all, after the [`crate::job::ScheduleRow::id`] `after`.
     ListSchedules { queue: Option<Box<str>>, after: Option<Box<str>>, limit: usize },
+    /// Lists declared tasks.
+    ListTasks(Box<TaskQuery>),
     /// Pauses or resumes the schedule with `key`.
     PauseSchedule { queue: Box<str>, key: Box<str>, is_paused: bool },
     /// Sends a job to every queue that subscribes to `event`. A seed determines its ID in each.

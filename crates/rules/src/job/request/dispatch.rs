@@ -100,6 +100,7 @@ impl Core {
             C::ListSchedules { queue, after, limit } => {
                 Ok(self.list_schedules(queue.as_deref(), after.as_deref(), *limit))
             }
+            C::ListTasks(query) => self.list_tasks(query, stamp.now),
             C::PauseSchedule { queue, key, is_paused } => self.pause_schedule(queue, key, *is_paused, stamp),
             C::PutLimit(name, settings) => self.put_limit(name, *settings, stamp),
             C::PutSchedule(queue, spec) => self.put_schedule(queue, spec, stamp),
@@ -176,7 +177,7 @@ impl Core {
         if is_recent && !self.space_exhausted { Err(Stop::Watch) } else { Ok(()) }
     }
 
-    pub(in crate::job) fn job_queue(&self, name: &str) -> Result<&Arc<JobQueueRow>, Rejection> {
+    pub(crate) fn job_queue(&self, name: &str) -> Result<&Arc<JobQueueRow>, Rejection> {
         let number = self.existing(name)?;
         self.jobs
             .queues

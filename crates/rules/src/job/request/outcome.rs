@@ -10,8 +10,9 @@ use crate::id::Sequence;
 use crate::job::statistics::Sample;
 use crate::job::{
     BreakerView, ChildPage, Declared, GroupCounts, JobBatchView, JobId, JobNews, JobQueueRow, JobReport,
-    JobRow, JobState, LimitSettings, LimitView, MemberCounts, Members, Policy, RateLimit, Repaired,
-    ScheduleRow, Searched, Signalled, Span, StepPage, StepStored, WaitingJobs,
+    JobRow, JobState, JobStatus, LimitSettings, LimitView, MemberCounts, Members, Policy, RateLimit,
+    Repaired, RunningStep, ScheduleRow, Searched, Signalled, Span, StepPage, StepStored, TaskView,
+    WaitingJobs,
 };
 use crate::queue::{DeliveryRow, LeaseRef, MessageContent, QueueView};
 use crate::time::Timestamp;
@@ -79,6 +80,8 @@ pub enum JobOutcome {
     StepsStored(Vec<StepStored>),
     /// As [`Self::Affected`], for a report of a job whose stream takes no more chunks.
     StreamFull(Vec<JobId>),
+    /// Tasks, sorted by name and queue.
+    Tasks(Vec<TaskView>),
     /// A sample of waiting jobs for each version of each workflow that has any, and the names that are not those of
     /// job queues.
     Waiting(Vec<WaitingJobs>, Vec<Box<str>>),
@@ -111,6 +114,8 @@ pub struct JobView {
     /// Whether a fetch has leased it to continue an attempt.
     pub is_resumed: bool,
     pub(in crate::job) is_scoped_by_queue: bool,
+    /// Whether the task that its payload names is declared.
+    pub(in crate::job) has_named_task: bool,
 }
 
 impl JobView {
@@ -118,6 +123,32 @@ impl JobView {
     #[must_use]
     pub fn state(&self) -> JobState {
         self.row.state(&self.delivery)
+    }
+
+    /// Returns its status.
+    #[must_use]
+    pub fn status(&self) -> JobStatus {
+        self.row.status(&self.delivery)
+    }
+
+    /// Returns the name of its task, given that of its queue.
+    #[must_use]
+    pub fn task<'a>(&'a self, queue: &'a str) -> &'a str {
+        self.row.task.as_deref().filter(|_| self.has_named_task).unwrap_or(queue)
+    }
+
+    /// Returns when it first started, if it has been suspended since.
+    #[must_use]
+    pub fn first_started_at(&self) -> Option<Timestamp> {
+        // A redriven job has the journal of the failed one.
+        Some(self.row.journal.as_ref()?.first_run_at?.max(self.delivery.sent_at))
+    }
+
+    /// Returns the steps that its worker has reported as running, if it is active.
+    #[must_use]
+    pub fn running_steps(&self) -> &[RunningStep] {
+        let report = self.report.as_ref().filter(|_| self.state() == JobState::Active);
+        report.map_or(&[], |report| report.running_under(self.delivery.lease_generation))
     }
 
     /// Returns the number of attempts after the first.

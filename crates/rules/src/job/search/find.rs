@@ -40,6 +40,7 @@ impl Transaction<'_> {
         let report = if outputs { self.report_of(&job)? } else { None };
         let batch_counts = self.batch_before(&job)?.map(|batch| Box::new(batch.counts()));
         let is_scoped_by_queue = job.is_scoped_by_queue();
+        let has_named_task = job.named_task().is_some();
         let Job { queue, row, delivery, is_resumed, .. } = job;
         Ok(JobView {
             worker: self.core.jobs.holders.worker_of(delivery.sequence).map(Worker::name),
@@ -53,6 +54,7 @@ impl Transaction<'_> {
             batch_counts,
             is_resumed,
             is_scoped_by_queue,
+            has_named_task,
         })
     }
 

@@ -118,6 +118,7 @@ impl Core {
         })?;
         for (queue, _) in queues.iter().zip(written).filter(|(_, written)| *written) {
             self.jobs.statistics.latencies.remove(queue);
+            self.jobs.statistics.tasks.remove(queue);
         }
         Ok(())
     }
@@ -190,6 +191,7 @@ impl Transaction<'_> {
                 .map(Into::into),
             wait,
             run,
+            tasks: statistics.busiest_tasks(number),
         };
         outdated.into_iter().for_each(|(key, _)| self.put(key, None));
         self.put(JobKey::sample(number, self.now), Some(JobValue::Sample(Arc::new(sample))));

@@ -110,7 +110,7 @@ impl Core {
             Tally::Finished(row, start_at) => {
                 counters.total_acked += u64::from(row.state == DeliveryState::Completed);
                 counters.total_dead += u64::from(row.state == DeliveryState::Dead);
-                self.note_finished(&row, start_at, stamp.now);
+                self.note_run(&row, start_at, stamp.now);
                 if row.state == DeliveryState::Dead {
                     self.check_failed_jobs(number, stamp);
                 }
@@ -118,6 +118,7 @@ impl Core {
             Tally::KeyFreed(key, job) => self.jobs.freed_keys.push((self.name_of(number), key, job)),
             Tally::LimitUsedUntil(limit, at) => self.tasks.add_at(Task::Limit(limit), at),
             Tally::Prolonged(lease, since) => self.claims.note_held(lease, number, since),
+            Tally::Ran(row, start_at) => self.note_run(&row, start_at, stamp.now),
             Tally::Scheduled(job, state) => self.note_scheduled_end(number, &job, state),
             Tally::Sent => {
                 counters.total_sent += 1;

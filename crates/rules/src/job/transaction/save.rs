@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::apply::RuleResult;
 use crate::id::QueueNumber;
 use crate::job::fetch::lanes::Listing;
-use crate::job::transaction::{Job, Transaction};
+use crate::job::transaction::{Job, Tally, Transaction};
 use crate::job::{JobKey, JobState, JobValue, Policy, Refusal, RefusalReason};
 use crate::planted;
 use crate::queue::{DeliveryRow, DeliveryState};
@@ -181,8 +181,19 @@ impl Transaction<'_> {
             self.notify_viewers(old, new);
             self.follow_claims(old, new);
             self.note_if_unblocked(old, new);
+            self.note_if_interrupted(old, new);
         }
         self.recount_batch(old, new).map(|()| None)
+    }
+
+    /// Counts a run after which its job is queued again. Outside tasks, only the last attempt counts, as in pg-boss.
+    fn note_if_interrupted(&mut self, old: &Job, new: Option<&Job>) {
+        let is_counted = |new: &Job| new.row.resumption.is_some() || new.queue.has_tasks();
+        if old.state() == JobState::Active
+            && new.is_some_and(|new| new.state().is_queued() && is_counted(new))
+        {
+            self.tally(old.queue.queue, Tally::Ran(Box::new(old.delivery.clone()), old.row.start_at));
+        }
     }
 
     /// Requests the entries that saving a change would read.

@@ -14,7 +14,7 @@ use crate::job::limits::{
 };
 use crate::job::request::check::check_bytes;
 use crate::job::transaction::{Job, Tally, Transaction};
-use crate::job::{JobId, JobOutcome, JobQueueRow, JobState, JobValue, NewChunk};
+use crate::job::{JobId, JobOutcome, JobQueueRow, JobState, JobValue, NewChunk, Span};
 use crate::outcome::Rejection;
 use crate::planted;
 use crate::queue::create::check_range;
@@ -39,6 +39,8 @@ pub struct NewReport {
     pub chunks: Vec<NewChunk>,
     /// Warnings about the handler's use of steps; at most 5, of at most 500 bytes each.
     pub warnings: Vec<Box<str>>,
+    /// The steps that are running, each with its name, its occurrence and the time since it started. Default: they stay.
+    pub running: Option<Vec<(Box<str>, u32, Span)>>,
 }
 
 impl NewReport {
@@ -48,6 +50,7 @@ impl NewReport {
             && self.lines.is_empty()
             && self.dropped == 0
             && self.warnings.is_empty()
+            && self.running.is_none()
     }
 
     fn of_full_stream(job: &Job) -> Self {
@@ -77,6 +80,21 @@ pub struct JobReport {
     pub warnings: Vec<Box<str>>,
     /// The lease and number of the last report that had one.
     last: (LeaseGeneration, u64),
+    /// The steps that were last reported as running, and the lease of that report.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    running: Option<(LeaseGeneration, Vec<RunningStep>)>,
+}
+
+/// A step that has started, and is not stored yet.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RunningStep {
+    /// Its name.
+    pub name: Box<str>,
+    /// Which use of that name it is, from 1.
+    pub occurrence: u32,
+    /// When it started.
+    pub started_at: Timestamp,
 }
 
 /// A line of a job's log.
@@ -96,7 +114,13 @@ impl JobReport {
     pub(in crate::job) fn size_bytes(&self) -> usize {
         let lines: usize = self.lines.iter().map(|line| size_of::<LogLine>() + line.text.len()).sum();
         let warnings: usize = self.warnings.iter().map(|warning| warning.len()).sum();
-        size_of::<Self>() + self.progress.as_deref().map_or(0, str::len) + lines + warnings
+        let running = self.running.iter().flat_map(|(_, steps)| steps);
+        let running: usize = running.map(|step| size_of::<RunningStep>() + step.name.len()).sum();
+        size_of::<Self>() + self.progress.as_deref().map_or(0, str::len) + lines + warnings + running
+    }
+
+    pub(in crate::job) fn running_under(&self, lease: LeaseGeneration) -> &[RunningStep] {
+        self.running.as_ref().filter(|(own, _)| *own == lease).map_or(&[], |(_, steps)| steps)
     }
 
     fn add(&mut self, new: &NewReport, attempt: u32, at: Timestamp) {
@@ -104,6 +128,15 @@ impl JobReport {
         self.progress = new.progress.clone().or(self.progress.take());
         self.lines.extend(new.lines.iter().map(|text| LogLine { at, attempt, text: shortened(text) }));
         self.dropped = self.dropped.saturating_add(new.dropped);
+        if let Some(running) = &new.running {
+            let step = |(name, occurrence, elapsed): &(Box<str>, u32, Span)| RunningStep {
+                name: name.clone(),
+                occurrence: *occurrence,
+                started_at: Timestamp::from_millis(at.as_millis().saturating_sub_unsigned(elapsed.0).max(0)),
+            };
+            self.running =
+                (!running.is_empty()).then(|| (new.generation, running.iter().map(step).collect()));
+        }
         for warning in &new.warnings {
             if self.warnings.len() < WARNINGS_MAX && !self.warnings.contains(warning) {
                 self.warnings.push(warning.clone());
@@ -161,8 +194,15 @@ impl Transaction<'_> {
                 chunks.push(gap);
             }
         }
-        let gap =
-            NewReport { progress: None, lines: Vec::new(), dropped: 0, chunks, warnings: Vec::new(), ..*new };
+        let gap = NewReport {
+            progress: None,
+            lines: Vec::new(),
+            dropped: 0,
+            chunks,
+            warnings: Vec::new(),
+            running: None,
+            ..*new
+        };
         self.store_report(queue, &gap).map(drop)
     }
 

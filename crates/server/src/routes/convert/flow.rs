@@ -19,6 +19,7 @@ pub(crate) fn flow(id: JobId, jobs: &[FlowMember], now: Timestamp) -> response::
             queue: job.queue.to_string(),
             id: uuid(row.id),
             state: variant(job.state),
+            status: Some(variant(job.status)),
             blocked: is_queued && row.pending_parents > 0,
             start_at: (is_queued && row.start_at > now).then(|| time(row.start_at)),
             waiting_for: job.suspension.as_ref().map(super::job_step::wait),

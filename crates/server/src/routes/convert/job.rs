@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use millpond_api::response::{self, Fetched, Generation, Json};
 use millpond_api::vercel::TRACE_HEADERS;
-use millpond_rules::job::{JobState, JobView, LogLine, OnParentFailure, SentJob, Source, Successor};
+use millpond_rules::job::{
+    JobState, JobView, LogLine, OnParentFailure, RunningStep, SentJob, Source, Successor,
+};
 use millpond_rules::queue::{Data, DataKind};
 use millpond_rules::time::Timestamp;
 use serde_json::value::RawValue;
@@ -74,6 +76,17 @@ fn warnings_of(job: &JobView) -> Option<Vec<String>> {
     (!warnings.is_empty()).then(|| warnings.iter().map(ToString::to_string).collect())
 }
 
+fn running_steps(job: &JobView) -> Option<Vec<response::RunningStep>> {
+    let convert = |step: &RunningStep| response::RunningStep {
+        name: step.name.to_string(),
+        occurrence: step.occurrence,
+        start_time: time(step.started_at.max(job.delivery.leased_at)),
+    };
+    Some(job.running_steps())
+        .filter(|steps| !steps.is_empty())
+        .map(|steps| steps.iter().map(convert).collect())
+}
+
 pub(crate) fn fetched(queue: &str, view: &JobView, metadata: bool) -> Fetched {
     if metadata {
         return Fetched::Full(Box::new(job(queue, view)));
@@ -116,6 +129,10 @@ pub(crate) fn job(queue: &str, view: &JobView) -> response::Job {
         id: uuid(row.id),
         queue: queue.to_owned(),
         state: variant(state),
+        status: Some(variant(view.status())),
+        task: Some(view.task(queue).to_owned()),
+        running_steps: running_steps(view),
+        first_start_time: view.first_started_at().map(time),
         data: Json::new(&data_of(view)),
         priority: delivery.priority,
         retry_count: view.retry_count(),

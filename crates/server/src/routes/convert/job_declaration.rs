@@ -9,7 +9,7 @@ use millpond_rules::Rejection;
 use millpond_rules::job::worker::WorkerId;
 use millpond_rules::job::{
     Declare, DeclareMode, Declared, JobQueueView, NewJob, QueueDeclaration, QueueOptions, RateLimit, Setting,
-    SettingSet,
+    SettingSet, TaskView,
 };
 use serde_json::{Value, json};
 
@@ -84,6 +84,21 @@ pub(super) fn declaration(view: &JobQueueView) -> Option<response::JobDeclaratio
             .collect(),
         overrides: view.overrides().iter().map(|setting| setting.word().to_owned()).collect(),
     })
+}
+
+/// Converts a task, without its counts.
+pub(crate) fn task(view: &TaskView) -> response::Task {
+    response::Task {
+        name: view.name.to_string(),
+        queue: view.queue.to_string(),
+        named_in_payload: view.is_named,
+        is_workflow: view.is_workflow,
+        options: fields(&view.options),
+        worker_count: view.workers,
+        schedule_keys: view.schedules.iter().map(|(key, _)| key.to_string()).collect(),
+        next_run_time: view.schedules.iter().filter_map(|(_, next)| *next).min().map(super::value::time),
+        counts: None,
+    }
 }
 
 fn fields(options: &QueueOptions) -> BTreeMap<String, Value> {

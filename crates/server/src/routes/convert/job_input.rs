@@ -117,7 +117,16 @@ pub(crate) fn report(job: &Parsed<'_>, body: &Parsed<'_>) -> NewReport {
         chunks: body.get("chunks").items().iter().map(super::job_stream::chunk).collect(),
         dropped: body.get("dropped_count").number().unwrap_or_default(),
         warnings: body.get("warnings").items().iter().filter_map(Parsed::boxed).collect(),
+        running: running_steps(body.get("running_steps")),
     }
+}
+
+fn running_steps(list: &Parsed<'_>) -> Option<Vec<(Box<str>, u32, Span)>> {
+    let step = |item: &Parsed<'_>| {
+        let occurrence = item.get("occurrence").number().unwrap_or(1);
+        Some((item.get("name").boxed()?, occurrence, span(item.get("elapsed"))?))
+    };
+    matches!(list, Parsed::List(_)).then(|| list.items().iter().filter_map(step).collect())
 }
 
 fn group(value: &Parsed<'_>) -> Option<JobGroup> {

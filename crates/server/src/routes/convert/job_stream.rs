@@ -83,15 +83,19 @@ fn event(cursor: FollowCursor, event: JobEvent) -> response::JobEvent {
         JobEvent::Progress(progress) => {
             response::JobEvent { progress: Some(Json::new(&progress)), ..bare(JobEventType::Progress) }
         }
-        JobEvent::Result { state, output, output_error, null_output } => response::JobEvent {
+        JobEvent::Result { state, task, output, output_error, null_output } => response::JobEvent {
             state: Some(variant(state)),
+            status: Some(variant(state)),
+            task: Some(task.into()),
             output: output.as_deref().map(Json::new),
             output_error: output_error.map(String::from),
             null_output: null_output.then_some(true),
             ..bare(JobEventType::Result)
         },
-        JobEvent::State { state, attempt, waiting_for, start_at } => response::JobEvent {
+        JobEvent::State { state, status, task, attempt, waiting_for, start_at } => response::JobEvent {
             state: Some(variant(state)),
+            status: Some(variant(status)),
+            task: Some(task.into()),
             attempt: Some(attempt),
             waiting_for: waiting_for.as_ref().map(wait),
             start_at: start_at.map(time),

@@ -212,7 +212,8 @@ fn by_counts(view: &JobQueueView) -> Why {
     let failed = failed_count(view);
     match view.queue.why {
         CoreWhy::AllDead if failed > 0 => {
-            because("all_dead", format!("{} out of retries and none is ready", JOBS.count(failed)))
+            let jobs = if failed == 1 { "job has" } else { "jobs have" };
+            because("all_dead", format!("{failed} {jobs} failed and none is ready"))
         }
         CoreWhy::AllDead | CoreWhy::Empty => because("empty", "no job is queued or active".to_owned()),
         CoreWhy::AllDelayed { until } if view.counts.waiting > 0 => {

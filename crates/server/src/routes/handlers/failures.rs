@@ -29,6 +29,15 @@ use grouping::{Groups, error_id};
 /// The most deliveries in one step, each of which can have a history of several kilobytes.
 const STEP_MESSAGES: usize = 500;
 
+/// The failures that a walk leaves to another queue.
+#[derive(Clone, Copy)]
+struct Skips {
+    /// Dead letters whose failed job is listed in its own queue.
+    copies: bool,
+    /// Jobs whose caller has failed too.
+    children: bool,
+}
+
 /// A walk through a queue's dead letters.
 struct Walk<'a> {
     app: &'a App,
@@ -38,25 +47,18 @@ struct Walk<'a> {
     after: Option<Cursor>,
     /// The latest time of failure that it covers.
     end: Timestamp,
-    /// Whether it skips dead letters whose failed job is listed in its own queue.
-    excludes_copies: bool,
+    skips: Skips,
     examined: usize,
     /// The number of jobs skipped because another job represents their failure.
     passed: usize,
 }
 
 impl<'a> Walk<'a> {
-    fn new(
-        app: &'a App,
-        path: &'a ResourcePath<'a>,
-        health: &Health,
-        end: Timestamp,
-        excludes_copies: bool,
-    ) -> Self {
+    fn new(app: &'a App, path: &'a ResourcePath<'a>, health: &Health, end: Timestamp, skips: Skips) -> Self {
         use DeliveryState::{Dead, Delayed, Ready};
         // Delayed before ready, so that a message that becomes ready meanwhile is not missed.
         let states = if health.receives_dead_letters { vec![Ready, Delayed, Dead] } else { vec![Dead] };
-        Self { app, path, states, after: None, end, excludes_copies, examined: 0, passed: 0 }
+        Self { app, path, states, after: None, end, skips, examined: 0, passed: 0 }
     }
 
     /// Examines up to `limit` more deliveries and returns the dead letters among them, or `None` at the end.
@@ -73,7 +75,11 @@ impl<'a> Walk<'a> {
         }
         self.examined += page.deliveries.len();
         let trails = trails_of(self.app, &self.path.environment, page.deliveries.clone()).await?;
-        let is_passed = |trail: &Trail| trail.redriven_as.is_some() || self.excludes_copies && trail.is_copy;
+        let is_passed = |trail: &Trail| {
+            trail.redriven_as.is_some()
+                || self.skips.copies && trail.is_copy
+                || self.skips.children && trail.has_failed_caller
+        };
         let is_covered =
             |trail: &Trail| !is_passed(trail) && trail.failed_at.is_some_and(|at| at <= self.end);
         let passed = trails.iter().filter(|trail| is_passed(trail)).count();
@@ -104,7 +110,7 @@ pub(crate) async fn list(
     parts: &Parts,
     _: Body,
 ) -> Result<Response, ApiError> {
-    let query = Query::of(&parts.uri, &["error_id", "exclude_copies", "limit"])?;
+    let query = Query::of(&parts.uri, &["error_id", "exclude_copies", "limit", "roots_only"])?;
     let count = |text: &str| {
         let count = text.parse().ok().filter(|count| (1..=EXAMINED_MAX).contains(count));
         count.ok_or_else(|| Fault::beyond(EXAMINED_MAX, format!("an integer from 1 to {EXAMINED_MAX}")))
@@ -112,7 +118,8 @@ pub(crate) async fn list(
     let limit = parameter(&query, "limit", count)?.unwrap_or(EXAMINED_DEFAULT) as usize;
     let mut groups = Groups::new(parameter(&query, "error_id", check_error_id)?);
     let health = health(app, path).await?;
-    let mut walk = Walk::new(app, path, &health, app.engine.now(), query.flag("exclude_copies")?);
+    let skips = Skips { copies: query.flag("exclude_copies")?, children: query.flag("roots_only")? };
+    let mut walk = Walk::new(app, path, &health, app.engine.now(), skips);
     while let Some(step) = walk.step_within(limit)
         && let Some(rows) = walk.next(step).await?
     {
@@ -138,8 +145,8 @@ pub(crate) async fn resolve<const DELETE: bool>(
         body.get("error_id").text().map(|id| check_error_id(id).map_err(|fault| fault.at("error_id", id)));
     let (wanted, health) = (wanted.transpose()?, health(app, path).await?);
     let end = body.get("end_time").number().map_or(Timestamp::NEVER, Timestamp::from_millis);
-    let mut walk =
-        Walk::new(app, path, &health, end.min(app.engine.now()), body.get("exclude_copies").flag());
+    let skips = Skips { copies: body.get("exclude_copies").flag(), children: body.get("roots_only").flag() };
+    let mut walk = Walk::new(app, path, &health, end.min(app.engine.now()), skips);
     let resolution = if DELETE { Resolution::Delete } else { Resolution::Retry };
     let (mut selected, mut affected) = (0, 0);
     while let Some(failures) = walk.next(STEP_MESSAGES).await? {

@@ -14,6 +14,7 @@ pub(crate) mod schedules;
 pub(crate) mod search;
 pub(crate) mod send;
 pub(crate) mod steps;
+pub(crate) mod tasks;
 pub(crate) mod work;
 pub(crate) mod workers;
 

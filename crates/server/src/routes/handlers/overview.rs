@@ -5,6 +5,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::{Fault, page};
 use millpond_rules::evidence::{OverviewKind, OverviewQuery};
+use millpond_rules::job::JobId;
 use millpond_rules::requests;
 
 use super::json;
@@ -55,6 +56,16 @@ pub(crate) async fn features(
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
     let mut features = app.submit(&target.environment, requests::features()).await?.outcome;
+    if features.contains(&"jobs") {
+        let flows =
+            app.submit(&target.environment, requests::first_flows(vec![JobId(0)..JobId(u128::MAX); 1]));
+        let batches = app.submit(&target.environment, requests::list_job_batches(None, 1));
+        let (flows, batches) = tokio::try_join!(flows, batches)?;
+        let (batches, next) = batches.outcome;
+        features.extend((!batches.is_empty() || next.is_some()).then_some("batches"));
+        features.extend(flows.outcome.iter().any(Option::is_some).then_some("flows"));
+        features.sort_unstable();
+    }
     features.extend(app.engine.is_paused().then_some("server_paused"));
     Ok(json(serde_json::json!({ "features": features }).to_string()))
 }

@@ -35,13 +35,14 @@ struct Request {
     max_points: Option<usize>,
     aggregate: Aggregate,
     percents: Vec<f64>,
+    task: Option<String>,
 }
 
 impl Request {
     fn parse(parts: &Parts) -> Result<Self, ApiError> {
         let query = Query::of(
             &parts.uri,
-            &["aggregate", "bucket", "from", "limit", "max_points", "percentiles", "to"],
+            &["aggregate", "bucket", "from", "limit", "max_points", "percentiles", "task", "to"],
         )?;
         let at = |text: &str| time::parse(text).map(Timestamp::from_millis);
         let count = |text: &str| {
@@ -67,6 +68,7 @@ impl Request {
             max_points: parameter(&query, "max_points", count)?,
             aggregate: parameter(&query, "aggregate", aggregate)?.unwrap_or(Aggregate::Max),
             percents: parameter(&query, "percentiles", percents)?.unwrap_or_default(),
+            task: query.text("task").map(str::to_owned),
         })
     }
 
@@ -125,7 +127,10 @@ pub(crate) async fn get(
         let page =
             app.submit(&path.environment, requests::samples(name.clone(), from, to, size)).await?.outcome;
         let last = page.last().filter(|_| page.len() == size).map(|last| last.at);
-        samples.extend(page);
+        samples.extend(page.into_iter().map(|sample| match &request.task {
+            Some(task) => Arc::new(sample.of_task(&name, task)),
+            None => sample,
+        }));
         let Some(last) = last else { break };
         to = Timestamp::from_millis(last.as_millis() - 1);
     }

@@ -31,10 +31,10 @@ const FIELDS: &[(&str, &str)] = &[
         "Job",
         "dead_letter dedup_key delete_after expire_in heartbeat lease_generation on_complete \
          on_failure on_failure_task ref retention retry_delay retry_delay_max singleton_key \
-         step_scope trace_context worker",
+         step_scope task trace_context worker",
     ),
     ("JobDeclaration", "options overrides tasks"),
-    ("JobEvent", "source sources step"),
+    ("JobEvent", "source sources step task"),
     ("JobFlow", "ids"),
     ("JobGroup", "tier"),
     ("JobQueue", "database_id events"),
@@ -76,6 +76,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("Sent", "message_ids"),
     ("StoredEvent", "data_content_type data_schema event_id event_time extensions source subject topic type"),
     ("Subscription", "observed_generation pending_count sources topic types"),
+    ("Task", "options schedule_keys"),
     ("TopicMessage", "size_bytes topic"),
     ("TopicSpec", "delay retention"),
     ("TopicStatus", "delayed_count observed_generation ready_count"),

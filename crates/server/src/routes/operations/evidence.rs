@@ -78,6 +78,7 @@ fn list(path: &'static str, label: &'static str, handler: Handler) -> Operation 
             "Returns only this group, with up to 100 of its messages.",
         )
         .query("exclude_copies", boolean(), millpond_api::failures::EXCLUDE_COPIES)
+        .query("roots_only", boolean(), millpond_api::failures::ROOTS_ONLY)
         .returns("FailureList")
 }
 

@@ -12,8 +12,8 @@ use super::{DELETE, GET, Handler, Operation, PATCH, POST};
 use crate::operation::Mount::Environment;
 use crate::operation::Permission::{self, Combines, Consumes, Deploys, Downloads, Manages, Reads, Sends};
 use crate::routes::handlers::jobs::{
-    batches, calls, combine, flows, follow, groups, queues, repairs, schedules, search, send, steps, work,
-    workers,
+    batches, calls, combine, flows, follow, groups, queues, repairs, schedules, search, send, steps, tasks,
+    work, workers,
 };
 use crate::routes::handlers::statistics;
 
@@ -282,6 +282,24 @@ fn calling() -> Vec<Operation> {
 
 fn watching() -> Vec<Operation> {
     vec![
+        Operation::new(GET, Environment, "tasks", "list_tasks", Reads, handler!(tasks::list))
+            .named(WORKERS, "tasks.list", "List the tasks that workers have declared")
+            .description("Sorted by name and queue.")
+            .query("queue", or_empty(job_queue_id()), "Only the tasks of this queue.")
+            .query("name", json!({ "type": "string" }), "Only the tasks with this name.")
+            .query(
+                "search",
+                json!({ "type": "string" }),
+                "Only those whose name or queue contains this text.",
+            )
+            .query(
+                "include_counts",
+                boolean(),
+                "Also counts their jobs. In queues that tasks share, this examines up to 15,000.",
+            )
+            .paged("1,000")
+            .returns("TaskList")
+            .codes(QUEUE_ERRORS),
         Operation::new(GET, Environment, "workers", "list_workers", Reads, handler!(workers::list))
             .named(WORKERS, "workers.list", "List workers and the jobs that they hold")
             .description("Sorted by id.")
@@ -523,6 +541,11 @@ fn history() -> Vec<Operation> {
     let describe = |operation: Operation| {
         operation
             .description("Newest first. The server takes a sample each minute in which the counts changed.")
+            .query(
+                "task",
+                json!({ "type": "string" }),
+                "Limits `completed_delta`, `failed_delta` and the times to one of the 50 busiest tasks of each minute.",
+            )
             .query("from", or_empty(time()), "Only samples taken at or after this time.")
             .query("to", or_empty(time()), "Only samples taken at or before this time.")
             .query("limit", integer(1..=LIMIT_MAX), "The most samples or buckets. Default: 1,000.")

@@ -115,6 +115,7 @@ const RULES: &[(RoleRule, &[&str])] = &[
             "queues.peek",
             "queues.statistics",
             "queues.why",
+            "tasks.list",
             "workers.list",
         ],
     ),

@@ -27,7 +27,7 @@ pub(super) const ON_QUEUES: &[(&str, &str)] = &[
          jobQueues.blockedKeys jobQueues.find jobQueues.groups jobQueues.list jobSchedules.list
          jobs.callChildren jobs.children jobs.parents jobs.sampleWaiting limits.list messages.data messages.get messages.locate
          messages.why metrics overview.get queues.list queues.peek queues.statistics queues.why
-         workers.list",
+         tasks.list workers.list",
     ),
     (
         "worker operator",

@@ -15,7 +15,7 @@ use crate::auditor::{Verdict, demand};
 use crate::jobs::client::SerialClient;
 use crate::jobs::stored::{Job, Stored};
 
-const TASKS: [&str; 3] = ["a", "b", "c"];
+pub(super) const TASKS: [&str; 3] = ["a", "b", "c"];
 const DEFAULT_RETRY_LIMIT: u32 = 3;
 
 /// The options that the model follows.

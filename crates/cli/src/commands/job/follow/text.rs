@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 use std::io::{self, IsTerminal as _};
 
-use millpond_client::jobs::{GapReason, JobEvent, JobEventType, JobState};
+use millpond_client::jobs::{GapReason, JobEvent, JobEventType, JobState, JobStatus};
 use serde_json::value::RawValue;
 
-use crate::commands::job::state::awaited;
+use crate::commands::job::state::{AWAITED, awaited};
 use crate::exit::Outcome;
 use crate::output::{count_of, notice, print_json, print_part, when};
 
@@ -86,9 +86,10 @@ impl Transcript {
 fn state(event: &JobEvent) -> String {
     let name = match (&event.state, &event.waiting_for, event.start_at) {
         (Some(JobState::Active), ..) => "active".to_owned(),
-        (_, Some(wait), _) => format!("waiting for {}", awaited(wait)),
+        (_, Some(wait), _) if AWAITED.contains(&wait.kind) => format!("waiting for {}", awaited(wait)),
+        (_, Some(wait), _) => format!("deferred for {}", awaited(wait)),
         (_, None, Some(time)) => format!("deferred until {}", when(time)),
-        (_, None, None) => "queued".to_owned(),
+        (_, None, None) => event.status.as_ref().map_or("queued", JobStatus::as_str).to_owned(),
     };
     format!("attempt {}: {name}", event.attempt.unwrap_or(1))
 }

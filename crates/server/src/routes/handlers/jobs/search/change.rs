@@ -124,7 +124,9 @@ impl Change {
         let body = request::CHANGE_ALL.parse(body)?;
         let (search, filter) = (search_of(body.get("queue").boxed(), self.order, &body)?, filter_of(&body)?);
         check_selective(filter.data.as_ref())?;
-        if search == (Search { order: self.order, ..Search::default() }) && filter == Filter::default() {
+        let unfiltered =
+            Search { order: self.order, excludes_children: search.excludes_children, ..Search::default() };
+        if search == unfiltered && filter == Filter::default() {
             let detail = format!("jobs:{} needs at least one filter, such as queue", self.name);
             return Err(ApiError::new(ErrorCode::MissingField, detail).about("queue"));
         }

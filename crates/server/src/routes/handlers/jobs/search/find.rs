@@ -81,6 +81,8 @@ pub(super) fn search_of(
         group: body.get("group_id").boxed(),
         flow: job_id(body.get("flow_id")),
         batch: job_id(body.get("batch_id")),
+        task: body.get("task").boxed(),
+        excludes_children: body.get("exclude_children").flag(),
         states: states(body).map(|(_, state)| state).collect(),
         waiting_for: kinds.map(|kind| (kind != "none").then(|| variant(kind))).collect(),
         created: period(body, "created_after", "created_before")?,

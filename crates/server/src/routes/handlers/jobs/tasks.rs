@@ -1,0 +1,150 @@
+//! Lists the declared tasks.
+//!
+//! Exact counters for each task would cost every job CPU time, so the jobs of a shared queue are counted on request, up to a
+//! bound.
+
+use std::collections::BTreeMap;
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::response::Response;
+use futures_util::future::try_join_all;
+use millpond_api::limits::PAGE_TOKEN_BYTES_MAX;
+use millpond_api::name::check_job_queue_id;
+use millpond_api::page;
+use millpond_api::response::{Task, TaskCount, TaskCounts, TaskList};
+use millpond_rules::job::limits::JOBS_MAX;
+use millpond_rules::job::{JobOrder, JobState, Search, StateFilter, TaskQuery, TaskView};
+use millpond_rules::requests;
+
+use super::{cut_page, paging, submit};
+use crate::app::App;
+use crate::error::ApiError;
+use crate::http::extract::{Query, Target};
+use crate::routes::convert::job_declaration::task;
+use crate::routes::handlers::respond;
+
+/// The most jobs that one request examines, unless it has so many queues that each gets [`SHARE_MIN`].
+const EXAMINED_MAX: usize = 15_000;
+const SHARE_MIN: usize = 20;
+
+/// A status whose jobs are counted.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Counted {
+    Ready,
+    Active,
+    Failed,
+}
+
+impl Counted {
+    const ALL: [Self; 3] = [Self::Ready, Self::Active, Self::Failed];
+
+    fn in_queue(self, view: &TaskView) -> u64 {
+        match self {
+            Self::Ready => view.queue_counters.ready,
+            Self::Active => view.queue_counters.leased,
+            Self::Failed => view.queue_counters.dead,
+        }
+    }
+
+    fn search(self, queue: &str) -> Search {
+        let (state, order) = match self {
+            Self::Ready => (StateFilter::Ready, JobOrder::Newest),
+            Self::Active => (StateFilter::Is(JobState::Active), JobOrder::Newest),
+            Self::Failed => (StateFilter::Is(JobState::Failed), JobOrder::LastFinished),
+        };
+        Search { queue: Some(queue.into()), states: vec![state], order, contents: false, ..Search::default() }
+    }
+}
+
+/// The jobs of one queue and status, by task.
+#[derive(Default)]
+struct Tally {
+    by_task: BTreeMap<Box<str>, u64>,
+    is_complete: bool,
+}
+
+type Tallies<'a> = BTreeMap<(&'a str, Counted), Tally>;
+
+pub(crate) async fn list(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    let query =
+        Query::of(&parts.uri, &["include_counts", "name", "page_size", "page_token", "queue", "search"])?;
+    let includes_counts = query.flag("include_counts")?;
+    let (token, size) = paging(&query, PAGE_TOKEN_BYTES_MAX)?;
+    let queue = query.text("queue");
+    queue.map_or(Ok(()), |name| check_job_queue_id(name).map_err(|fault| fault.at("queue", name)))?;
+    let position = |token: Box<str>| match token.split_once(' ') {
+        Some((queue, name)) => Ok((name.into(), queue.into())),
+        None => Err(page::refuse(&token)),
+    };
+    let wanted = TaskQuery {
+        queue: queue.map(Into::into),
+        name: query.text("name").map(Into::into),
+        search: query.text("search").map(Into::into),
+        after: token.filter(|token| !token.is_empty()).map(position).transpose()?,
+        limit: size + 1,
+    };
+    let mut views = submit(app, target, requests::list_tasks(wanted)).await?;
+    let next_page_token = cut_page(&mut views, size, |view| format!("{} {}", view.queue, view.name).into());
+    let tallies = if includes_counts { Some(tally_shared_queues(app, target, &views).await?) } else { None };
+    let with_counts =
+        |view| Task { counts: tallies.as_ref().map(|tallies| counts(view, tallies)), ..task(view) };
+    Ok(respond(&TaskList { tasks: views.iter().map(with_counts).collect(), next_page_token }))
+}
+
+async fn tally_shared_queues<'a>(
+    app: &App,
+    target: &Target<'_>,
+    views: &'a [TaskView],
+) -> Result<Tallies<'a>, ApiError> {
+    let mut totals = BTreeMap::new();
+    for view in views.iter().filter(|view| !view.is_alone) {
+        totals.extend(Counted::ALL.map(|status| ((&*view.queue, status), status.in_queue(view))));
+    }
+    totals.retain(|_, total| *total > 0);
+    let share = (EXAMINED_MAX / totals.len().max(1)).max(SHARE_MIN);
+    let tallies =
+        totals.iter().map(|((queue, status), total)| tally(app, target, status.search(queue), *total, share));
+    let tallies = try_join_all(tallies).await?;
+    Ok(totals.into_keys().zip(tallies).collect())
+}
+
+/// Counts the jobs of a search, of which there were `total`, until it has examined its share.
+async fn tally(
+    app: &App,
+    target: &Target<'_>,
+    mut search: Search,
+    total: u64,
+    share: usize,
+) -> Result<Tally, ApiError> {
+    let mut tally = Tally::default();
+    let queue = search.queue.clone().unwrap_or_default();
+    let mut left = share;
+    while left > 0 && !tally.is_complete {
+        search.examined_max = left.min(JOBS_MAX);
+        left -= search.examined_max;
+        let page = submit(app, target, requests::search_jobs(search.clone())).await?;
+        for job in &page.jobs {
+            *tally.by_task.entry(job.task(&queue).into()).or_default() += 1;
+        }
+        tally.is_complete = page.next.is_none() || tally.by_task.values().sum::<u64>() >= total;
+        search.after = page.next;
+    }
+    Ok(tally)
+}
+
+fn counts(view: &TaskView, tallies: &Tallies<'_>) -> TaskCounts {
+    let [ready, active, failed] = Counted::ALL.map(|status| match tallies.get(&(&*view.queue, status)) {
+        Some(tally) => TaskCount {
+            count: tally.by_task.get(&view.name).copied().unwrap_or_default(),
+            complete: tally.is_complete,
+        },
+        None => TaskCount { count: status.in_queue(view), complete: true },
+    });
+    TaskCounts { ready, active, failed }
+}
