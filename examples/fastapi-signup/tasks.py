@@ -7,10 +7,9 @@ from millpond import Millpond, current_job
 HERE = Path(__file__).parent
 database = os.environ.get("DATABASE_URL")
 app = Millpond(database=database) if database else Millpond(data_dir=HERE / "data")
-app.declare_queue("emails", rate_limit={"max": 10, "per": 1})
 
 
-@app.task(queue="emails", expire_in=60)
+@app.task(queue="emails", expire_in=60, rate_limit={"max": 10, "per": 1})
 def send_welcome(address: str) -> str:
     message = EmailMessage()
     message["To"], message["Subject"] = address, "Welcome"

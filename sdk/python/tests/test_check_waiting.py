@@ -197,6 +197,26 @@ def test_an_error_of_the_code_hides_values_under_a_codec(server):
     assert problem.kind == "error" and "delay has an invalid value" in problem.message
 
 
+@pytest.mark.parametrize("is_before_steps", [False, True])
+@pytest.mark.parametrize("codec", [None, Scrambler()])
+def test_a_codec_hides_the_message_of_the_applications_error(server, codec, is_before_steps):
+    with Millpond(url=server.url, codec=codec) as app, Millpond(url=server.url, codec=codec) as release:
+        start(app, "order")
+
+        @release.workflow(name="order")
+        async def order(name):
+            async def fail():
+                raise ValueError(f"private {name}")
+
+            if is_before_steps:
+                await fail()
+            await current_workflow().astep("pay", pytest.fail)
+            await asyncio.gather(current_workflow().areceive_signal("go"), fail())
+
+        [problem] = release.check_waiting_jobs().problems
+    assert "ValueError" in problem.message and ("private" in problem.message) == (codec is None)
+
+
 def test_stored_children_signals_and_results_are_compared(app, release):
     def declare(app, child="a", signal=int, result=int):
         @app.workflow(name="order", typed=True)

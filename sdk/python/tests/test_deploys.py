@@ -9,6 +9,7 @@ from support import WAIT, eventually, extend_tasks, failure, patch_worker, ran_o
 from millpond import Millpond, MillpondError
 from millpond._declarations import Declarations
 from millpond._operation import run
+from millpond._worker.schedule_owner import ScheduleOwner
 from millpond._worker.schedules import Schedules
 
 
@@ -96,7 +97,7 @@ def test_schedules_end_up_as_the_remaining_workers_declare_them(app, proxy):
     connected = set()
 
     def list_workers(path, _):
-        workers = [{"id": id, "state": "connected"} for id in connected]
+        workers = [{"id": id, "state": "connected", "queues": []} for id in connected]
         return path.endswith("/workers") and (200, json.dumps({"workers": workers}).encode())
 
     def start(id, **expressions):
@@ -105,7 +106,7 @@ def test_schedules_end_up_as_the_remaining_workers_declare_them(app, proxy):
             release.periodic(expression)(release.task(name=name)(lambda: None))
         server = release._client.connection
         plan = release._registry.plan(["default"])
-        schedules = Schedules(server, plan, Declarations(server, plan["declarations"]), id)
+        schedules = Schedules(server, plan, Declarations(server, plan["declarations"]), ScheduleOwner(id, ["default"]))
         run(schedules.set_up(can_wait=True))
         connected.add(id)
         return schedules

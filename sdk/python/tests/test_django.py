@@ -112,6 +112,30 @@ def run(spawn):
     return run
 
 
+def test_a_task_has_handles_a_service_and_runs_from_a_plain_payload(run):
+    tasks = """
+        import datetime
+
+        @task
+        @task_options(typed=True, on_failure=fail)
+        def due(day: datetime.date) -> datetime.date:
+            return day + datetime.timedelta(1)
+    """
+    script = """
+        import logging
+        logging.basicConfig()
+        result = due.enqueue(datetime.date(2027, 1, 1))
+        plain = backend.app.job_queue("default").send({"task": "shop.tasks.add", "args": [], "kwargs": {"a": 1, "b": 2}})
+        drain("--service", "shop")
+        assert due.job(result.id).result(0) == backend.job(due, result.id).result(0) == datetime.date(2027, 1, 2)
+        assert (plain.result(0), plain.get().task) == (3, "shop.tasks.add")
+        assert [each["annotations"]["service"] for each in backend.app.schedules()] == ["shop"]
+        from django.core.management import CommandError, call_command
+        pytest.raises(CommandError, call_command, "millpond_worker", service="").match("1 to 255 characters")
+    """
+    assert "on_failure of shop.tasks.due cannot take every call" in run(script, tasks=tasks, data_dir="data")
+
+
 def test_a_command_checks_waiting_jobs_without_writes_or_signals_and_a_job_is_repaired(run, on_postgres):
     tasks = """
         from django.db import transaction

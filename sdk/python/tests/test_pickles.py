@@ -12,6 +12,8 @@ import psycopg
 import pytest
 from support import Server
 
+from millpond import ResultEvent, StateEvent
+
 
 @pytest.fixture(params=["9cddc695", "02ef5819"])
 def pickles(request):
@@ -38,6 +40,13 @@ def test_a_client_starts_its_attached_server(pickles, tmp_path):
     text = pickles["attached"].replace("/DATA", str(tmp_path / "data")).replace("SOCKETS", sockets)
     with pickle.loads(text.encode("latin-1")) as app:
         assert app.job_queue("q").send(1).get().data == 1
+
+
+@pytest.mark.parametrize("event", [StateEvent("1", "active", 1), ResultEvent("1", "completed", 5)])
+def test_an_event_of_0_5_0_has_no_task_or_status(event):
+    loaded = object.__new__(type(event))
+    loaded.__setstate__(event.__getstate__()[:-2])
+    assert loaded == event
 
 
 def test_what_a_task_of_0_5_0_has_pickled_loads_in_a_process_that_has_not_imported_the_sdk():

@@ -128,7 +128,7 @@ def test_a_bad_declaration_is_refused_by_name():
         (lambda: app.queue_task("c", schedule={"expression": 60, "input": 1})(lambda: None), "c takes none"),
         (lambda: app.periodic(60)(app.queue_task("a", input=None)), "not a stub"),
         (lambda: app.queue_task("taken")(lambda: None), "without another task"),
-        (lambda: app.task(queue="taken")(lambda: None), "or a queue task"),
+        (lambda: app.task(queue="taken")(lambda: None), "or a portable task"),
         (lambda: app.handler("taken")(print), "without tasks"),
         (task.using(queue="other").prepare, "has its own"),
     ]:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from support import BINARY, ROOT, WAIT, blocks, eventually, free_port, listens, request
+from test_dev_command import follow_the_tutorial
 
 
 def run(*command):
@@ -70,15 +71,9 @@ def test_the_wheel_of_the_binary_carries_the_licence_notices(installed):
         assert (licenses / name).read_bytes() == (ROOT / name).read_bytes()
 
 
-def test_the_tutorial(python):
-    for name, text in zip(["tasks.py", "test_tasks.py"], blocks("docs/guides/get-started-with-python.md"), strict=True):
-        Path(name).write_text(text)
-    run(python, "tasks.py")
-    assert (
-        run(python, "-m", "millpond", "worker", "tasks:app", "--drain")
-        == "sending to ada@example.com: your trial ends in March\n"
-    )
-    assert "1 passed" in run(python, "-m", "pytest")
+def test_the_tutorial(python, spawn, monkeypatch):
+    monkeypatch.setenv("PATH", str(python.parent), prepend=os.pathsep)
+    follow_the_tutorial(spawn)
 
 
 def test_the_examples_of_the_reference(millpond_server, capsys):

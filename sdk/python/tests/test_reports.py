@@ -3,14 +3,17 @@
 import asyncio
 import logging
 from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
+from pydantic import BaseModel, Field
 from simulation import Simulation
 from support import WAIT, extend_tasks, failure, finish, unknown_field
 from test_streams import send, shown
 
-from millpond import Millpond, SnoozeError, current_job
+from millpond import InvalidReportError, Millpond, SnoozeError, current_job
 from millpond._context import current_run
 from millpond._streams.buffer import ChunkBuffer
 from millpond._worker.reporter import Reporter
@@ -231,3 +234,37 @@ def test_a_discard_passes_a_full_buffer_and_a_full_stream():
 
     asyncio.run(main())
     assert sent == [{"data": 1}, discard]
+
+
+@dataclass
+class Token:
+    text: str
+    at: datetime
+
+
+class Usage(BaseModel):
+    token_count: int = Field(alias="tokenCount")
+    note: str | None = None
+
+
+@pytest.mark.parametrize(
+    ("options", "usage", "time"),
+    [({}, {"token_count": 1, "note": None}, "10:00:00+01:00"), ({"portable": True}, {"tokenCount": 1}, "09:00:00Z")],
+)
+def test_a_typed_task_reports_its_models(local, drain, options, usage, time):
+    @local.task(typed=True, **options)
+    def write():
+        job = current_job()
+        job.emit([Token("a", datetime.fromisoformat("2027-01-01T10:00:00+01:00"))])
+        job.emit(Usage(tokenCount=1))
+        job.progress(Usage(tokenCount=1))
+        for value in (object(), float("nan"), Token("a" * 70_000, datetime.now(UTC))):
+            pytest.raises(InvalidReportError, job.emit, value)
+
+    handle = write.enqueue()
+    untyped = local.task(name="untyped")(lambda: current_job().emit(Usage(tokenCount=1))).enqueue()
+    drain()
+    handle.result(0)
+    chunks = [event.data for event in handle.events() if event.type == "chunk"]
+    assert chunks == [[{"text": "a", "at": f"2027-01-01T{time}"}], usage]
+    assert (handle.get().progress, failure(untyped)["name"]) == (usage, "millpond.InvalidReportError")

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -330,3 +331,19 @@ def test_a_reload_lets_a_task_and_its_async_listener_finish(tasks, worker):
     assert ran_once(handle) and started("listener") == first
     finish("listener")
     assert started("listener-end") == first != tasks.pid.enqueue().result(WAIT)
+
+
+@pytest.mark.parametrize("flags", [[], ["--reload"]])
+def test_process_1_reaps_the_orphans_of_tasks(tasks, spawn, flags):
+    namespace = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount-proc", "--kill-child"]
+    if not shutil.which("unshare") or subprocess.run([*namespace, "true"], check=False).returncode:
+        pytest.skip("it needs a PID namespace")
+    extend_tasks("""
+        @app.task
+        def orphan():
+            pid = int(subprocess.check_output("sleep 0.1 & echo $!", shell=True))
+            while Path(f"/proc/{pid}").exists():
+                time.sleep(0.02)
+    """)
+    spawn(*namespace, sys.executable, "-m", "millpond", "worker", "tasks:app", *flags)
+    assert tasks.app.stub("tasks.orphan").enqueue().result(WAIT) is None

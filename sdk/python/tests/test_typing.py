@@ -5,10 +5,10 @@ from pathlib import Path
 # Strict mypy reports an ignore that is not needed, so each one asserts an error.
 PROGRAM = """
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, assert_type
 from millpond import CallError, FailureEvent, Job, JobContext, JobFailure, JobHandle, Millpond, current_job
-from millpond import current_workflow
+from millpond import Schedule, current_workflow
 
 app = Millpond()
 
@@ -75,6 +75,38 @@ def other_input(number: int) -> None: ...
 @app.queue_task(on_failure=tick)
 def fib(n: int) -> int:
     return n if n < 2 else sum(current_job().call_all("parts", [fib.prepare(n - 1), fib.prepare(n - 2)]))
+
+@app.task(queue="nightly", schedule=Schedule(expression="0 3 * * *", args=[1], overlap="skip"), concurrency_max=1)
+def nightly(days: int) -> int:
+    return assert_type(nightly.enqueue(days=days).result(), int)
+
+app.task(schedule=[30, {"expression": "0 3 * * *", "key": "nightly"}])
+app.task(schedule=Schedule(expression=30, overlap="never"))  # type: ignore[typeddict-item]
+
+@app.task(portable=True, on_failure=tick, concurrency=2)
+async def shout(text: str) -> str:
+    return assert_type(await (await shout.aenqueue(text)).aresult(), str)
+
+@app.workflow(portable=True, on_failure=shout)
+def relay(words: str) -> int:
+    return len(words)
+
+@app.task(portable=True, batch_size=10)
+def embed(jobs: Sequence[JobContext]) -> list[int]:
+    return [len(job.data) for job in jobs]
+
+@app.task(portable=True, batch_size=10)  # type: ignore[arg-type]
+def embed_texts(texts: list[str]) -> None: ...
+
+assert_type(relay.enqueue("a").result(), int)
+relay.enqueue(1)  # type: ignore[arg-type]
+assert_type(embed.enqueue("text"), JobHandle[Any])
+assert_type(app.stub("a", queue="q", input=str, result=int).enqueue("a").result(), int)
+assert_type(app.stub("a", result=int).enqueue(1, b=2).result(), int)
+assert_type(app.stub("a", portable=True, input=None, result=int, fair=True).enqueue().result(), int)
+assert_type(app.stub("a", portable=True).enqueue({}).result(), Any)
+app.stub("a", portable=True, input=str).enqueue(1)  # type: ignore[arg-type]
+app.stub("a", input=None).enqueue(1)  # type: ignore[call-arg]
 
 for followed in add.enqueue(1, 2).events():
     if followed.type == "result":

@@ -41,7 +41,7 @@ from ._job_events import (
 from ._job_queue import JobQueue
 from ._limit import Limit
 from ._middleware import OutgoingJob
-from ._options import Duration, JobOptions, JobQueueOptions, QueueOptions
+from ._options import Duration, JobOptions, JobQueueOptions, QueueOptions, Schedule
 from ._queue_task import QueueTask
 from ._queues import ConsumerGroup, Queue, Topic
 from ._records import (
@@ -60,6 +60,7 @@ from ._records import (
     JobRepair,
     JobState,
     JobStateFilter,
+    JobStatus,
     JobStep,
     JobWorkflow,
     LimitGroup,
@@ -116,6 +117,7 @@ __all__ = [
     "JobRepair",
     "JobState",
     "JobStateFilter",
+    "JobStatus",
     "JobStep",
     "JobSuspended",
     "JobWorkflow",
@@ -137,6 +139,7 @@ __all__ = [
     "ResultEvent",
     "ResultTimeoutError",
     "RetryAfterError",
+    "Schedule",
     "SignalTimeoutError",
     "SkippedJob",
     "SnoozeError",

@@ -20,7 +20,7 @@ from ._errors import MillpondError, invalid_field, seconds
 from ._events import CompletedEvent, FailureEvent
 from ._flow import Flow
 from ._handle import JobHandle
-from ._http.connection import JOBS_PER_REQUEST, REQUEST_TIMEOUT, Connection
+from ._http.connection import REQUEST_TIMEOUT, Connection
 from ._job_queue import JobQueue
 from ._limit import Limit, request_limits
 from ._listing import Listing, both_iterators
@@ -34,12 +34,13 @@ from ._options import (
     JobQueueOptions,
     LimitOptions,
     ScheduleOptions,
+    Schedules,
     check_cost,
     given,
     schedule_fields,
     to_wire,
 )
-from ._queue_task import ABSENT, Decorator, QueueTask, QueueTaskOptions, StubOptions, stub_function
+from ._queue_task import ABSENT, Decorator, QueueTask, QueueTaskOptions, StubOptions, check_batch_size
 from ._queues import Queue, Topic
 from ._records import (
     CheckReport,
@@ -54,8 +55,8 @@ from ._records import (
 )
 from ._send import PreparedJob, Sender
 from ._task import Task
-from ._task_rules import SharedQueueTaskOptions, take_rule_options
-from ._tasks.decorators import FailureTask, QueueTaskDecorator, TaskDecorator
+from ._tasks.declare import DEFAULT_QUEUE, SharedStubOptions, declare_stub, schedule_task, task_decorator
+from ._tasks.decorators import BatchSize, FailureTask, Portable, QueueTaskDecorator, TaskDecorator
 from ._tasks.inline import run_inline
 from ._tasks.registry import Registry
 from ._wire.names import check_id, check_name
@@ -142,19 +143,25 @@ class Millpond:
         /,
         *,
         name: str | None = None,
-        queue: str = "default",
+        queue: str = ...,
+        portable: Portable = ...,
+        batch_size: BatchSize = ...,
+        schedule: Schedules | None = None,
         on_failure: FailureTask | None = None,
-        **options: Unpack[SharedQueueTaskOptions],
-    ) -> TaskDecorator[FailureTask]: ...
+        **options: Unpack[QueueTaskOptions],
+    ) -> TaskDecorator[FailureTask, Portable, BatchSize]: ...
     def task(
         self,
         function: Any = None,
         /,
         *,
         name: str | None = None,
-        queue: str = "default",
+        queue: str = DEFAULT_QUEUE,
+        portable: bool = False,
+        batch_size: int | None = None,
+        schedule: Schedules | None = None,
         on_failure: Task[..., Any, Any] | str | None = None,
-        **options: Unpack[SharedQueueTaskOptions],
+        **options: Unpack[QueueTaskOptions],
     ) -> Any:
         """Registers a `def` or `async def` under `name`, by default `module.function`.
 
@@ -163,8 +170,25 @@ class Millpond:
 
         Unless the task is typed, a subclass such as a `StrEnum` arrives as its base type. A lone surrogate in a result
         is stored as U+FFFD.
+
+        `schedule` is cron, an RRULE, an interval, a `Schedule` or a list of them, which a worker sets when it starts. The
+        options of a queue need a `queue` other than `default`, and all of its tasks must state the same.
+
+        With `portable`, the payload is the bare input, as for a TypeScript task, and `name`, by default the function's,
+        is also the queue. Further parameters need a default, or are keyword-only and supplied by a decorator. An input of
+        `null` selects the parameter's default. A `datetime` is sent in UTC, with a warning if it has no time zone.
+
+        A portable task with a `batch_size`, from 1 to 1,000, takes a list of up to that many jobs in one call and one
+        slot. Returning None completes all, and an exception applies to all. A list has an output or an exception for each.
         """
-        register = self._task_decorator(name, queue, on_failure, options, {})
+        stated = {
+            **options,
+            "portable": portable,
+            "batch_size": batch_size,
+            "schedule": schedule,
+            "on_failure": on_failure,
+        }
+        register = task_decorator(self._registry, name, queue, stated, typed=self._typed, workflow={})
         return register if function is None else register(function)
 
     @overload
@@ -177,42 +201,177 @@ class Millpond:
         /,
         *,
         name: str | None = None,
-        queue: str = "default",
+        queue: str = ...,
         version: int = 1,
+        portable: Portable = ...,
+        schedule: Schedules | None = None,
         on_failure: FailureTask | None = None,
-        **options: Unpack[SharedQueueTaskOptions],
-    ) -> TaskDecorator[FailureTask]: ...
+        **options: Unpack[QueueTaskOptions],
+    ) -> TaskDecorator[FailureTask, Portable, None]: ...
     def workflow(
         self,
         function: Any = None,
         /,
         *,
         name: str | None = None,
-        queue: str = "default",
+        queue: str = DEFAULT_QUEUE,
         version: int = 1,
+        portable: bool = False,
+        schedule: Schedules | None = None,
         on_failure: Task[..., Any, Any] | str | None = None,
-        **options: Unpack[SharedQueueTaskOptions],
+        **options: Unpack[QueueTaskOptions],
     ) -> Any:
         """Registers a task whose steps follow the rules of `WorkflowContext`. It calls `current_workflow()` for its job.
 
         A job keeps the `version` with which it stored its first step, and no worker with a lower one runs it. Raise
         it with any change to the steps that stored jobs have passed, and keep their path under `if job.version < …`.
         """
-        register = self._task_decorator(name, queue, on_failure, options, {"version": version})
+        stated = {**options, "portable": portable, "schedule": schedule, "on_failure": on_failure}
+        register = task_decorator(self._registry, name, queue, stated, typed=self._typed, workflow={"version": version})
         return register if function is None else register(function)
 
-    def _task_decorator(
-        self, name: str | None, queue: str, on_failure: object, options: Any, workflow: Wire
-    ) -> Callable[[Callable[..., Any]], Task[..., Any, Any]]:
-        rules = {"typed": self._typed} | take_rule_options(options) | workflow
-        fields = to_wire(options, SharedQueueTaskOptions) | self._registry.failure_fields(queue, on_failure)
+    @overload
+    def stub(
+        self,
+        name: str,
+        /,
+        *,
+        queue: str = ...,
+        portable: Literal[False] = False,
+        input: type[T],
+        result: type[R],
+        **options: Unpack[SharedStubOptions],
+    ) -> Task[[T], R, NoReturn]: ...
+    @overload
+    def stub(
+        self,
+        name: str,
+        /,
+        *,
+        queue: str = ...,
+        portable: Literal[False] = False,
+        input: type[T],
+        result: object = ...,
+        **options: Unpack[SharedStubOptions],
+    ) -> Task[[T], Any, NoReturn]: ...
+    @overload
+    def stub(
+        self,
+        name: str,
+        /,
+        *,
+        queue: str = ...,
+        portable: Literal[False] = False,
+        input: None,
+        result: type[R],
+        **options: Unpack[SharedStubOptions],
+    ) -> Task[[], R, NoReturn]: ...
+    @overload
+    def stub(
+        self,
+        name: str,
+        /,
+        *,
+        queue: str = ...,
+        portable: Literal[False] = False,
+        input: None,
+        result: object = ...,
+        **options: Unpack[SharedStubOptions],
+    ) -> Task[[], Any, NoReturn]: ...
+    @overload
+    def stub(
+        self,
+        name: str,
+        /,
+        *,
+        queue: str = ...,
+        portable: Literal[False] = False,
+        input: object = ...,
+        result: type[R],
+        **options: Unpack[SharedStubOptions],
+    ) -> Task[..., R, NoReturn]: ...
+    @overload
+    def stub(
+        self,
+        name: str,
+        /,
+        *,
+        queue: str = ...,
+        portable: Literal[False] = False,
+        input: object = ...,
+        result: object = ...,
+        **options: Unpack[SharedStubOptions],
+    ) -> Task[..., Any, NoReturn]: ...
+    @overload
+    def stub(
+        self, name: str, /, *, portable: Literal[True], input: type[T], result: type[R], **options: Unpack[StubOptions]
+    ) -> QueueTask[[T], R, NoReturn]: ...
+    @overload
+    def stub(
+        self,
+        name: str,
+        /,
+        *,
+        portable: Literal[True],
+        input: type[T],
+        result: object = ...,
+        **options: Unpack[StubOptions],
+    ) -> QueueTask[[T], Any, NoReturn]: ...
+    @overload
+    def stub(
+        self, name: str, /, *, portable: Literal[True], input: None, result: type[R], **options: Unpack[StubOptions]
+    ) -> QueueTask[[], R, NoReturn]: ...
+    @overload
+    def stub(
+        self,
+        name: str,
+        /,
+        *,
+        portable: Literal[True],
+        input: None,
+        result: object = ...,
+        **options: Unpack[StubOptions],
+    ) -> QueueTask[[], Any, NoReturn]: ...
+    @overload
+    def stub(
+        self,
+        name: str,
+        /,
+        *,
+        portable: Literal[True],
+        input: object = ...,
+        result: type[R],
+        **options: Unpack[StubOptions],
+    ) -> QueueTask[..., R, NoReturn]: ...
+    @overload
+    def stub(
+        self,
+        name: str,
+        /,
+        *,
+        portable: Literal[True],
+        input: object = ...,
+        result: object = ...,
+        **options: Unpack[StubOptions],
+    ) -> QueueTask[..., Any, NoReturn]: ...
+    def stub(
+        self,
+        name: str,
+        /,
+        *,
+        queue: str = DEFAULT_QUEUE,
+        portable: bool = False,
+        input: object = ABSENT,
+        result: object = ABSENT,
+        **options: Any,
+    ) -> Any:
+        """Returns a task that another service runs. `name`, `queue` and `portable` must be as that service has them.
 
-        def register(function: Callable[..., Any]) -> Task[..., Any, Any]:
-            task: Task[..., Any, Any] = Task(self._client, function, name, queue, fields, rules)
-            self._registry.add_task(task)
-            return task
-
-        return register
+        `input` is the type of its only argument, or None if it takes none, and `result` that of its result. Without
+        them, any JSON passes. A worker neither runs nor declares a stub. Its options apply to its sends, and those of a
+        portable stub also to a queue that they create.
+        """
+        return declare_stub(self._registry, name, queue, portable, input, result, options)
 
     @overload
     def queue_task(
@@ -226,6 +385,7 @@ class Millpond:
         name: str | None = None,
         /,
         *,
+        schedule: Schedules | None = None,
         on_failure: FailureTask | None = None,
         **options: Unpack[QueueTaskOptions],
     ) -> QueueTaskDecorator[FailureTask]: ...
@@ -256,47 +416,12 @@ class Millpond:
     def queue_task(
         self, name: Any = None, /, *, input: object = ABSENT, result: object = ABSENT, **options: Any
     ) -> Any:
-        """Registers a function of one input with its own queue `name`, by default the function's name.
-
-        The payload is the bare input, as for a TypeScript task. With the type of its `input` or `result`, it returns a
-        stub instead, which sends to a task that another program runs.
-
-        Further parameters need a default, or are keyword-only and supplied by a decorator. An input of `null` selects
-        the parameter's default. A `datetime` is sent in UTC, with a warning if it has no time zone.
-
-        A stub with `input=None` takes no input. A worker neither runs nor declares a stub, whose options apply to its
-        sends and to a queue that they create.
-        """
+        """The older form of `task(portable=True)`, and with `input` or `result` that of `stub(portable=True)`."""
         if input is not ABSENT or result is not ABSENT:
-            stub: QueueTask[..., Any, Any] = QueueTask(
-                self._client, stub_function(name, input, result), name, options, StubOptions
-            )
-            self._registry.add_stub(stub)
-            return stub
+            return self.stub(name, portable=True, input=None if input is ABSENT else input, result=result, **options)
         if callable(name):
-            return self.queue_task(**options)(name)
-        schedule = options.pop("schedule", None)
-
-        def register(function: Callable[..., Any]) -> QueueTask[..., Any, Any]:
-            queue = getattr(function, "__name__", "") if name is None else name
-            task: QueueTask[..., Any, Any] = QueueTask(self._client, function, queue, dict(options), QueueTaskOptions)
-            self._registry.add_queue_task(task)
-            if schedule is None:
-                return task
-            fields = dict(schedule) if isinstance(schedule, Mapping) else {"expression": schedule}
-            args = [fields.pop("input")] if "input" in fields else []
-            try:
-                task._signature.bind(*args)
-            except TypeError:
-                expected = (
-                    f"no input, because the task {queue} takes none"
-                    if args
-                    else f'{{"expression": ..., "input": ...}}, because the task {queue} needs an input'
-                )
-                raise invalid_field("schedule", schedule, expected) from None
-            return self.periodic(fields.pop("expression", None), args=args, **fields)(task)
-
-        return Decorator(register)
+            return self.task(portable=True, **options)(name)
+        return Decorator(self.task(name=name, portable=True, **options))
 
     def periodic(
         self,
@@ -306,13 +431,13 @@ class Millpond:
         kwargs: Mapping[str, object] | None = None,
         **options: Unpack[ScheduleOptions],
     ) -> Callable[[AnyTask], AnyTask]:
-        """Runs a task on a cron or RRULE schedule, or at an interval, once a worker has started. Put it above `@app.task`."""
+        """The older form of a task's `schedule`. Put it above `@app.task`."""
         fields = schedule_fields(expression, options)
 
         def register(task: AnyTask) -> AnyTask:
             if not isinstance(task, Task):
                 raise invalid_field("the periodic task", task, "a task: put @app.periodic above @app.task")
-            self._registry.add_schedule(task.prepare(*args, **kwargs or {}), fields)
+            schedule_task(self._registry, task, fields, args, kwargs)
             return task
 
         return register
@@ -328,15 +453,12 @@ class Millpond:
         return register
 
     def batch_handler(self, queue: str, *, batch_size: int) -> Callable[[BatchHandler], BatchHandler]:
-        """Registers a function that takes up to `batch_size` jobs of a queue, from 1 to 1,000, in one call and one slot.
-
-        Returning None completes all, and an exception applies to all. A list has an output or an exception for each.
+        """The older form of a task's `batch_size`. It keeps the options that another program has given the queue.
 
         Setting `current_job().data` changes only the first job's payload, so set that of each of its `jobs`.
         """
         check_name("queue", queue)
-        if type(batch_size) is not int or not 1 <= batch_size <= JOBS_PER_REQUEST:
-            raise invalid_field("batch_size", batch_size, f"an integer from 1 to {JOBS_PER_REQUEST}")
+        check_batch_size(batch_size)
 
         def register(function: BatchHandler) -> BatchHandler:
             self._registry.add_batch_handler(queue, function, batch_size)
@@ -412,8 +534,8 @@ class Millpond:
         queue = self.job_queue(name)
         if check_cost("default_cost", default_cost) is not None and "cost" in options:
             raise invalid_field("cost", options["cost"], "none with default_cost, which is the same setting of a queue")
-        self._registry.declare_queue(name, to_wire(options, JobQueueOptions) | given(cost=default_cost))
-        self._registry.fetch_options.setdefault(name, {}).update(given(group_limit=group_limit))
+        fields = to_wire(options, JobQueueOptions) | given(cost=default_cost, group_limit=group_limit)
+        self._registry.declare_queue(name, fields)
         return queue
 
     def limit(self, name: str, **options: Unpack[LimitOptions]) -> Limit:

@@ -97,7 +97,7 @@ class Client:
     inline_awaiting: dict[str, set[tuple[str, str]]] = field(default_factory=dict)
     """By job ID, the queue and ID of each job whose call waits for it."""
     queue_task_options: dict[str, Wire] = field(default_factory=dict)
-    """What each queue task or stub declares."""
+    """What each portable task or stub declares."""
     task_options: dict[str, dict[str, Wire]] = field(default_factory=dict)
     """What the other tasks declare, by queue and name."""
     sent_tasks: dict[str, str] = field(default_factory=dict)

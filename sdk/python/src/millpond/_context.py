@@ -19,7 +19,6 @@ from ._step_methods import StepMethods
 from ._steps.task_run import TaskRun
 from ._task import Task
 from ._task_rules import DEFAULT_RULES, TaskRules
-from ._wire.json import copy_report
 
 R = TypeVar("R")
 
@@ -106,7 +105,7 @@ class JobContext(StepMethods, CallMethods):
 
     def progress(self, value: object) -> None:
         """Sets the job's progress to a JSON value of up to 4 KiB. It does not wait for the server."""
-        value = copy_report("progress", value, _PROGRESS_BYTES_MAX, may_be_none=False)
+        value = self._attempt.rules.types.copy_report("progress", value, _PROGRESS_BYTES_MAX, may_be_none=False)
         stored = self._attempt.client.coder.encode_or_drop("progress", value, _PROGRESS_BYTES_MAX)
         if "data" in stored:
             self._run.logbook.add("progress", stored["data"], is_in_step=bool(self._run.emitter.calling_step()))
@@ -114,8 +113,9 @@ class JobContext(StepMethods, CallMethods):
     def emit(self, value: object) -> None:
         """Appends a JSON value of up to 64 KiB to the job's stream. It does not wait for the server.
 
-        Any other value raises `InvalidReportError`, and lone surrogates become U+FFFD. A plain thread's chunks belong
-        to the running step, so use `asyncio.to_thread` if several steps run.
+        A typed task can also emit models and dataclasses, which viewers get as JSON. Any other value raises
+        `InvalidReportError`, and lone surrogates become U+FFFD. A plain thread's chunks belong to the running step, so
+        use `asyncio.to_thread` if several steps run.
         """
         self._run.emitter.emit(value, self._run.steps.journal if self._run.steps else None)
 

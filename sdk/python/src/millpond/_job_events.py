@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, fields
 from datetime import datetime
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
-from ._records import JobState, Wire
+from ._records import JobState, JobStatus, Wire
 from ._wire.typed import Types
 
 R_co = TypeVar("R_co", covariant=True)
@@ -26,6 +26,9 @@ class StateEvent(_Event):
     start_at: datetime | None = None
     """When a deferred job becomes ready."""
     type: Literal["state"] = "state"
+    task: str | None = None
+    """This and the next are as in a `Job`."""
+    status: JobStatus | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +90,9 @@ class ResultEvent(_Event, Generic[R_co]):
     output_error: str | None = None
     """Why a completed job has no output: its worker could not store it."""
     type: Literal["result"] = "result"
+    task: str | None = None
+    """This and the next are as in a `Job`."""
+    status: JobStatus | None = None
 
 
 JobEvent: TypeAlias = (

@@ -24,6 +24,7 @@ from ._options import (
     JobUpdate,
     RedriveOptions,
     ScheduleOptions,
+    apply_overlap,
     given,
     retried_steps,
     schedule_fields,
@@ -203,6 +204,8 @@ class JobQueue:
         *,
         states: Sequence[JobStateFilter] | None = None,
         waiting_for: Sequence[Literal["wait", "call", "sleep", "run", "none"]] | None = None,
+        task: str | None = None,
+        exclude_children: bool = False,
         singleton_key: str | None = None,
         group_id: str | None = None,
         batch_id: str | UUID | None = None,
@@ -220,10 +223,12 @@ class JobQueue:
 
         `data` selects the payloads that contain it. `text` is a case-insensitive substring of the JSON text of the
         payload or output, or of a key or the group ID. A period includes its start and excludes its end.
-        `waiting_for` selects by the kind of step at which a job is suspended.
+        `waiting_for` selects by the kind of step at which a job is suspended. `task` is a task's name, as in `Job.task`,
+        and `exclude_children` leaves out the jobs that a call has sent.
         """
         body = given(states=states, singleton_key=singleton_key, data=data, text=text, order=order)
         body |= given(group_id=group_id, batch_id=batch_id, flow_id=flow_id, waiting_for=waiting_for)
+        body |= given(task=task, exclude_children=exclude_children or None)
         body |= given(created_after=created_after, created_before=created_before)
         body |= given(finished_after=finished_after, finished_before=finished_before)
         self._client.coder.check_search(body)
@@ -272,12 +277,12 @@ class JobQueue:
     def _schedule(
         self, expression: str | Duration, job: PreparedJob[Any], **options: Unpack[ScheduleOptions]
     ) -> Operation[None]:
-        """Creates or replaces a schedule. Unlike a periodic task, it stays until it is unscheduled."""
+        """Creates or replaces a schedule. Unlike that of a task, it stays until it is unscheduled."""
         check_prepared(job)
         if job.queue != self.name:
             raise invalid_field("job.queue", job.queue, repr(self.name))
         fields = self._client.coder.encode_job(without_idle_declared_options(job.fields))
-        body = schedule_fields(expression, options) | {"job": fields}
+        body = apply_overlap(schedule_fields(expression, options) | {"job": fields})
         yield from self._client.create_queues([self.name, *linked_queues(job.fields)])
         post = functools.partial(self._post, "schedule", idempotent=True)
         yield from self._client.connection.newer_fields.send(body, post)

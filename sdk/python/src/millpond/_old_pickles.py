@@ -10,6 +10,7 @@ from ._client import Client
 from ._http import blocking, connection, transport
 from ._http.database_id import KnownDatabases
 from ._http.newer_fields import NewerFields
+from ._job_events import ResultEvent, StateEvent
 from ._records import Attempt, Job, JobQueueInfo, JobStep, MemberCounts
 from ._send import PreparedJob
 from ._steps.inferred import error_fields, repeats
@@ -50,9 +51,7 @@ def _restore_server(self: AttachedServer, state: dict[str, Any]) -> None:
     vars(self).update(state, _state=State.STOPPED, _output=b"", _failure=None)
 
 
-def _restore_record(
-    self: Attempt | Job | JobQueueInfo | JobStep | MemberCounts | PreparedJob[Any], state: list[Any]
-) -> None:
+def _restore_record(self: Any, state: list[Any]) -> None:
     for at, field in enumerate(dataclasses.fields(self)):
         object.__setattr__(self, field.name, state[at] if at < len(state) else field.default)
 
@@ -72,6 +71,8 @@ def install() -> None:
     JobStep.__setstate__ = _restore_record  # type: ignore[attr-defined]
     MemberCounts.__setstate__ = _restore_record  # type: ignore[attr-defined]
     PreparedJob.__setstate__ = _restore_record  # type: ignore[attr-defined]
+    ResultEvent.__setstate__ = _restore_record  # type: ignore[attr-defined]
+    StateEvent.__setstate__ = _restore_record  # type: ignore[attr-defined]
     Client.__setstate__ = _restore_with_defaults  # type: ignore[attr-defined]
     registry.Registry.__setstate__ = _restore_with_defaults  # type: ignore[attr-defined]
     connection.Connection.__setstate__ = _restore_connection  # type: ignore[attr-defined]

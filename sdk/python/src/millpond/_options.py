@@ -1,8 +1,8 @@
 """The options of calls, and their conversion for the HTTP API, whose names they share. The server checks ranges."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
+from typing import Any, Literal, NotRequired, Required, TypeAlias, TypedDict
 from uuid import UUID
 
 from ._errors import MillpondError, delay_seconds, invalid_field, seconds
@@ -143,7 +143,9 @@ class ServiceSettings(TypedDict, total=False):
     """Holds its jobs during an outage, so that they use no retries. Default: false."""
 
 
-class JobQueueSettings(JobSettings, ServiceSettings, total=False):
+class QueueSettings(ServiceSettings, total=False):
+    """The settings that apply to a queue as a whole."""
+
     policy: Literal["standard", "short", "singleton", "stately", "exclusive", "key_strict_fifo"]
     """Limits the jobs that share a `singleton_key`. Only a declaration changes it. Default: `standard`."""
     fair: bool
@@ -159,6 +161,10 @@ class JobQueueSettings(JobSettings, ServiceSettings, total=False):
     warning_size: int
     """The backlog above which the queue has a warning. Default: 10,000."""
     annotations: dict[str, str]
+
+
+class JobQueueSettings(JobSettings, QueueSettings):
+    """Those of a queue, with the defaults of its jobs."""
 
 
 class JobQueueOptions(JobQueueSettings, PlainSettings):
@@ -182,6 +188,23 @@ class ScheduleOptions(TypedDict, total=False):
     every_occurrence: bool
     min_interval: Duration
     look_back: Duration
+    overlap: Literal["allow", "skip"]
+    """`skip` sends no job while that of an earlier occurrence is unfinished, even suspended. Default: `allow`."""
+
+
+class Schedule(ScheduleOptions, total=False):
+    """A task's schedule with its options."""
+
+    expression: Required[str | Duration]
+    """Cron, an RRULE, or an interval of whole seconds."""
+    args: Sequence[object]
+    """With `kwargs`, the arguments of each job. Default: none."""
+    kwargs: Mapping[str, object]
+    input: object
+    """The only argument, instead of those."""
+
+
+Schedules: TypeAlias = str | Duration | Schedule | Sequence[str | Duration | Schedule]
 
 
 class FetchOptions(TypedDict, total=False):
@@ -303,6 +326,8 @@ def from_wire(fields: Mapping[str, Any]) -> dict[str, Any]:
 def schedule_fields(expression: str | Duration, options: ScheduleOptions) -> dict[str, Any]:
     """Turns an interval into a rule, which the server counts from the Unix epoch."""
     fields = to_wire(options, ScheduleOptions)
+    if fields.get("overlap", "allow") not in ("allow", "skip"):
+        raise invalid_field("overlap", fields["overlap"], "allow or skip")
     if isinstance(expression, str):
         return fields | given(expression=expression)
     length = expression.total_seconds() if isinstance(expression, timedelta) else expression
@@ -312,6 +337,17 @@ def schedule_fields(expression: str | Duration, options: ScheduleOptions) -> dic
         raise invalid_field("time_zone", options["time_zone"], "none with an interval; use cron for a time of day")
     unit = max(each for each in _FREQUENCIES if length % each == 0)
     return fields | {"expression": f"FREQ={_FREQUENCIES[unit]};INTERVAL={int(length // unit)}", "time_zone": "UTC"}
+
+
+def apply_overlap(schedule: Mapping[str, Any]) -> dict[str, Any]:
+    """Replaces the `overlap` of a `:schedule` request with a deduplication key for its job."""
+    body = dict(schedule)
+    if body.pop("overlap", None) != "skip":
+        return body
+    for name in ("dedup_key", "dedup_window"):
+        if body["job"].get(name) is not None:
+            raise invalid_field(name, body["job"][name], 'none with overlap="skip", which sets its own key')
+    return body | {"job": body["job"] | {"dedup_key": f"schedule:{body.get('key') or ''}"}}
 
 
 def retried_steps(steps: object, *, discard_steps: bool) -> list[str]:

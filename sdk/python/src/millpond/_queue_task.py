@@ -1,15 +1,16 @@
-"""A task with its own queue, whose payload is the bare input. It is the counterpart of a TypeScript task."""
+"""A portable task: it has its own queue, and its payload is the bare input, as for a TypeScript task."""
 
 from collections.abc import Callable
-from typing import Any, NoReturn, ParamSpec, Required, TypeVar
+from typing import Any, NoReturn, ParamSpec, TypedDict, TypeVar
 
 from ._client import Client
 from ._errors import MillpondError, invalid_field, seconds
-from ._options import Duration, GroupLimit, JobOptions, JobQueueOptions, JobQueueSettings, ScheduleOptions, to_wire
+from ._http.connection import JOBS_PER_REQUEST
+from ._options import Duration, JobOptions, JobQueueOptions, JobQueueSettings, to_wire
 from ._records import Wire
 from ._send import PreparedJob
 from ._task import Task
-from ._task_rules import TaskOptions, take_rule_options
+from ._task_rules import SharedQueueTaskOptions, TaskOptions, take_rule_options
 from ._wire.names import check_name
 from ._wire.typed import require_pydantic, signature_of
 
@@ -29,30 +30,29 @@ class StubOptions(TaskOptions, JobQueueSettings, total=False):
     on_failure: "QueueTask[..., Any, Any] | str | None"
 
 
-class TaskSchedule(ScheduleOptions, total=False):
-    expression: Required[str | Duration]
-    input: object
+class PortableOptions(TypedDict, total=False):
+    """The options that need `portable=True`."""
 
-
-class QueueTaskOptions(TaskOptions, JobQueueSettings, total=False):
-    schedule: str | Duration | TaskSchedule
-    """Cron, an RRULE or an interval, or a dict with that `expression`. Default: none."""
     concurrency: int
     """The most of its jobs that one worker runs at once, from 1 to 10,000. Default: as many as it has slots."""
     timeout: Duration
     """The longest attempt, even if a job's `expire_in` is longer. Default: that."""
-    group_limit: int | GroupLimit
-    """The most active jobs of one group, across all workers."""
     min_priority: int
     """This and the next two select the jobs that a worker takes. Default: all."""
     max_priority: int
     ignore_groups: list[str]
 
 
+class QueueTaskOptions(SharedQueueTaskOptions, PortableOptions):
+    """The options of `@app.task`."""
+
+
 class QueueTask(Task[P, R, C]):
     """A function of at most one input, or the stub of one that another program runs."""
 
-    def __init__(self, client: Client, function: Callable[P, C], name: str, options: Wire, known: type) -> None:
+    def __init__(
+        self, client: Client, function: Callable[P, C], name: str, options: Wire, known: type, workflow: Wire
+    ) -> None:
         signature = signature_of(function)
         positional = [each for each in signature.parameters.values() if each.kind <= each.VAR_POSITIONAL]
         parameters = [each for each in positional[:1] if each.kind != each.VAR_POSITIONAL]
@@ -63,9 +63,13 @@ class QueueTask(Task[P, R, C]):
             raise invalid_field("the task", function, expected)
         hints = [signature.return_annotation, *(each.annotation for each in parameters)]
         has_types = any(hint not in (signature.empty, None, "None", Any) for hint in hints)
+        self._batch_size = None if known is StubOptions else options.pop("batch_size", None)
+        if is_batch := self._batch_size is not None:
+            _check_batch(function, len(parameters), self._batch_size, options)
+            has_types = False
         if has_types and "typed" not in options:
-            require_pydantic(usage=f"without typed=False, the annotated queue task {name}")
-        rules = {"typed": has_types, "is_bare": True} | take_rule_options(options)
+            require_pydantic(usage=f"without typed=False, the annotated portable task {name}")
+        rules = {"typed": has_types, "is_bare": True, "is_batch": is_batch} | take_rule_options(options) | workflow
         if "timeout" in options:
             options["timeout"] = seconds("timeout", options["timeout"])
             if not options["timeout"]:
@@ -96,7 +100,7 @@ class QueueTask(Task[P, R, C]):
 
     def _prepare(self, args: tuple[object, ...], kwargs: dict[str, object]) -> PreparedJob[R]:
         if self.queue != self.name:
-            raise invalid_field("queue", self.queue, f"{self.name!r}, because a queue task has its own")
+            raise invalid_field("queue", self.queue, f"{self.name!r}, because a portable task has its own")
         if kwargs or len(args) != len(self._signature.parameters):
             try:
                 self._signature.bind(*args, **kwargs)
@@ -129,7 +133,7 @@ class Decorator:
         )
 
 
-def stub_function(name: str, input_type: object, result_type: object) -> Callable[..., object]:
+def stub_function(name: str, input_type: object, result_type: object, *, is_portable: bool) -> Callable[..., object]:
     """Returns a function with these annotations, which cannot be called."""
 
     def without_input() -> object:
@@ -138,16 +142,41 @@ def stub_function(name: str, input_type: object, result_type: object) -> Callabl
     def with_input(input: object) -> object:
         return without_input()
 
-    function: Callable[..., object] = without_input if input_type is ABSENT or input_type is None else with_input
+    def with_any_input(input: object = None) -> object:
+        return without_input()
+
+    def with_any_arguments(*args: object, **kwargs: object) -> object:
+        return without_input()
+
+    function: Callable[..., object] = without_input if input_type is None else with_input
+    if input_type is ABSENT:
+        function = with_any_input if is_portable else with_any_arguments
     hints = {"input": input_type, "return": result_type}
     function.__annotations__ = {parameter: hint for parameter, hint in hints.items() if hint is not ABSENT}
     return function
 
 
+def check_batch_size(size: object) -> None:
+    if type(size) is not int or not 1 <= size <= JOBS_PER_REQUEST:
+        raise invalid_field("batch_size", size, f"an integer from 1 to {JOBS_PER_REQUEST}")
+
+
+def _check_batch(function: object, parameter_count: int, size: object, options: Wire) -> None:
+    check_batch_size(size)
+    if not parameter_count:
+        raise invalid_field("the task", function, "a function of a list of jobs, because it has a batch_size")
+    for option in filter(options.get, ("typed", "signals", "errors")):
+        raise invalid_field(option, options[option], "none with batch_size: its jobs have JSON data and no steps")
+    if "concurrency" in options:
+        raise invalid_field(
+            "concurrency", options["concurrency"], "none with batch_size; concurrency_max limits its jobs"
+        )
+
+
 def _failure_queue(own: str, task: object) -> str:
     name = task.name if isinstance(task, QueueTask) else task
     if not isinstance(name, str) or name == own:
-        raise invalid_field("on_failure", task, "another queue task, or its name")
+        raise invalid_field("on_failure", task, "another portable task, or its name")
     return check_name("on_failure", name)
 
 

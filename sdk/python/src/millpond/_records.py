@@ -9,6 +9,8 @@ from ._options import parse_duration
 JobState: TypeAlias = Literal["created", "retry", "active", "completed", "cancelled", "failed"]
 JobStateFilter: TypeAlias = JobState | Literal["ready", "deferred", "blocked"]
 """A job's state, or what a `created` or `retry` job waits for: a worker, its start time or a parent."""
+JobStatus: TypeAlias = Literal["ready", "deferred", "waiting", "blocked", "active", "completed", "failed", "cancelled"]
+"""A job's state, with `created` and `retry` split by what the job waits for. `waiting` is for a signal or a call."""
 JobOrder: TypeAlias = Literal["oldest", "newest", "last_finished"]
 """`oldest` and `newest` go by creation. `last_finished` lists only finished jobs, the latest to finish first."""
 CheckKind: TypeAlias = Literal["departure", "input", "undeclared", "refused", "error", "unreadable"]
@@ -111,6 +113,10 @@ class Job:
     """The first five cases in which a task's steps may have gone wrong, such as a renamed step."""
     repairs: tuple[JobRepair, ...] = ()
     """The last ten, oldest first."""
+    task: str | None = None
+    """The name in its payload if a worker has declared that, or else its queue's. None from a server up to 0.5.0."""
+    status: JobStatus | None = None
+    """None from a server up to 0.5.0."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -376,6 +382,8 @@ def read_job(job: Wire) -> Job:
         workflow=JobWorkflow(**_declared(JobWorkflow, job["workflow"])) if job.get("workflow") else None,
         warnings=tuple(job.get("warnings", ())),
         repairs=tuple(map(_read_repair, job.get("repairs", ()))),
+        task=job.get("task"),
+        status=job.get("status"),
     )
 
 

@@ -13,10 +13,10 @@ from ._declarations import declared_workflow, is_declarable_name, with_declared_
 from ._errors import MillpondError, invalid_field
 from ._handle import JobHandle
 from ._operation import arun, run
-from ._options import Duration, JobOptions, ServiceSettings, given_names, overridden
+from ._options import Duration, JobOptions, given_names, overridden
 from ._records import Wire
 from ._send import PreparedJob, Sender
-from ._task_rules import TaskRules
+from ._task_rules import TaskQueueSettings, TaskRules
 from ._wire.names import check_id, check_name
 
 P = ParamSpec("P")
@@ -48,6 +48,7 @@ class Task(Generic[P, R, C]):
 
     _given: frozenset[str] = frozenset()
     """The options that come from `using`."""
+    _is_stub = False
 
     def __init__(
         self, client: Client, function: Callable[P, C], name: str | None, queue: str, options: Wire, rules: Wire
@@ -64,7 +65,7 @@ class Task(Generic[P, R, C]):
         self.queue = check_name("queue", queue)
         self._is_async = inspect.iscoroutinefunction(function)
         self._client = client
-        self._queue_settings = {key: value for key, value in options.items() if key in ServiceSettings.__annotations__}
+        self._queue_settings = {key: options[key] for key in TaskQueueSettings.__annotations__ if key in options}
         self._options = {key: value for key, value in options.items() if key not in self._queue_settings}
         arguments = dict(rules)
         if "version" in rules:
@@ -102,7 +103,8 @@ class Task(Generic[P, R, C]):
         if queue is not None:
             task.queue = check_name("queue", queue)
             for option in filter(self._queue_settings.get, self._queue_settings):
-                if option not in self._client.queue_options.get(queue, ()):
+                # Workers apply a group limit, so a queue does not store one.
+                if option != "group_limit" and option not in self._client.queue_options.get(queue, ()):
                     raise invalid_field("queue", queue, f"one that declares a {option}, because {self.name} has one")
         if connection is not _UNCHANGED:
             task._connection = connection
@@ -143,7 +145,8 @@ class Task(Generic[P, R, C]):
         options = self._rules.cost.added_to(self._options, payload, cost_max, is_declared=is_declared)
         self._client.note_task(self.queue, self.name)
         fields = self._marked(options, is_declared=is_declared and is_declarable_name(self.name)) | {"data": payload}
-        return PreparedJob(self.queue, fields, types if types.serves_handles else None, self.name, _given=self._given)
+        handle_types = types if types.serves_handles else None
+        return PreparedJob(self.queue, fields, handle_types, self.name, self._is_stub, self._given)
 
     def _marked(self, options: Wire, *, is_declared: bool) -> Wire:
         """Without a worker's declaration to take them from later, every option counts as given."""

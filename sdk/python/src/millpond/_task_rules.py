@@ -6,7 +6,7 @@ from typing import Any, TypeAlias
 
 from ._codec import Coder
 from ._errors import CodecError, RetryAfterError, TaskTimeout, TerminalError, chosen_outcome, invalid_field
-from ._options import SendOptions, ServiceSettings
+from ._options import GroupLimit, QueueSettings, SendOptions
 from ._records import Wire
 from ._task_cost import TaskCost
 from ._wire.json import encode
@@ -53,8 +53,15 @@ class TaskOptions(SendOptions, total=False):
     """
 
 
-class SharedQueueTaskOptions(TaskOptions, ServiceSettings):
-    """The options of `@app.task`."""
+class TaskQueueSettings(QueueSettings, total=False):
+    """The options with which a task configures its queue."""
+
+    group_limit: int | GroupLimit
+    """The most active jobs of one group, across all workers."""
+
+
+class SharedQueueTaskOptions(TaskOptions, TaskQueueSettings):
+    """The options of a task that is not portable."""
 
 
 def take_rule_options(options: Any) -> dict[str, Any]:
@@ -94,7 +101,7 @@ class TaskRules:
         self.timeout = timeout
         self.is_typed = typed
         self.is_bare = is_bare
-        """Whether the payload is the only argument, as in a queue task."""
+        """Whether the payload is the only argument, as in a portable task."""
         self.is_batch = is_batch
         """Whether one call takes several jobs, as in a batch handler."""
         self.types = Types(function, typed, skipped, normalize, signals, is_bare)

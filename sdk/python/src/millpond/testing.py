@@ -194,6 +194,8 @@ class TestServer:
                     declared.add((id(registry), queue))
                     yield from Declarations(self._connection, registry.declared([queue])).apply(None)
             versions = {name: each for registry in newest_first[::-1] for name, each in registry.workflows.items()}
+            if queue in owners[0].queue_tasks:
+                versions = owners[0].workflows_in(queue)
             body = owners[0].fetch_fields(queue) | workflows_field(versions) | FETCH_FIELDS
             fetched = yield from self._connection.request("POST", f"/jobQueues/{queue}:fetch", body)
             for job in fetched["jobs"]:

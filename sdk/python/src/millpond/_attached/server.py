@@ -71,6 +71,10 @@ class AttachedServer:
         self._has_responded = False
 
     @property
+    def process(self) -> subprocess.Popen[bytes] | None:
+        return self._process
+
+    @property
     def settings(self) -> dict[str, str]:
         settings = self._settings(self.password_file) if callable(self._settings) else self._settings
         if not self.password_file:

@@ -66,6 +66,8 @@ class AttemptState:
         """Whether a check of waiting jobs runs the workflow, which ends before anything that is not a replay."""
         self.coroutine: asyncio.Task[Any] | None = None
         self._state = State.ACTIVE
+        self._running_steps: dict[tuple[str, int], float] = {}
+        """By name and occurrence, when the function of each started."""
 
     @property
     def is_running(self) -> bool:
@@ -128,6 +130,16 @@ class AttemptState:
 
     def only_replay(self) -> None:
         self.is_check = True
+
+    def note_step_start(self, name: str, occurrence: int, started: float) -> None:
+        self._running_steps[name, occurrence] = started
+
+    def note_step_end(self, name: str, occurrence: int) -> None:
+        del self._running_steps[name, occurrence]
+
+    def steps_running_since(self, time: float) -> list[tuple[str, int, float]]:
+        """Returns the name, occurrence and start of each, oldest first."""
+        return [(*key, started) for key, started in self._running_steps.copy().items() if started <= time]
 
     def end(self) -> None:
         self.has_ended = True

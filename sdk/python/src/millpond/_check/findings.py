@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from .._codec import Coder
 from .._errors import CodecError, DepartureError, MillpondError, TerminalError, chosen_outcome, leaves
 from .._http.connection import is_transient
 from .._http.read_only import NoResponse
@@ -20,11 +21,11 @@ class Finding(NamedTuple):
     detail: str | None = None
 
 
-def unreadable(error: BaseException) -> Finding:
+def unreadable(error: BaseException, coder: Coder) -> Finding:
     """Raises an outage again, since that says nothing about the release."""
     if isinstance(error, MillpondError) and is_transient(error):
         raise error
-    return Finding("unreadable", detail=_describe(error))
+    return Finding("unreadable", detail=_describe(error, coder))
 
 
 def prepare_replay(registry: Registry, job: Wire) -> Execution | Finding:
@@ -32,7 +33,8 @@ def prepare_replay(registry: Registry, job: Wire) -> Execution | Finding:
     client = registry.client
     queue = job["queue"]
     name = job["workflow"]["name"]
-    if (version := registry.workflows.get(name)) is None:
+    versions = registry.workflows_in(queue) if queue in registry.queue_tasks else registry.workflows
+    if (version := versions.get(name)) is None:
         tasks = (client.task_options | client.task_finder()).get(queue, {})
         return Finding("task" if name in tasks or queue in registry.queue_tasks else "undeclared")
     if queue not in registry.queues and queue not in client.queue_options:
@@ -51,18 +53,19 @@ def prepare_replay(registry: Registry, job: Wire) -> Execution | Finding:
 def finding_of(execution: Execution) -> Finding | None:
     """Takes a replay that has ended, or that has its verdict."""
     steps = execution.task_run.steps
+    coder = execution.state.client.coder
     if refusal := execution.task_run.refusal:
-        return unreadable(refusal) if isinstance(refusal, CodecError) else Finding("input", detail=str(refusal))
+        return unreadable(refusal, coder) if isinstance(refusal, CodecError) else Finding("input", detail=str(refusal))
     if steps and steps.gate.verdict:
-        return None if steps.gate.is_suspended else _finding_in(steps.gate.verdict, steps.gate.refused_step)
+        return None if steps.gate.is_suspended else _finding_in(steps.gate.verdict, steps.gate.refused_step, coder)
     if execution.error is None:
         return None
     if not steps or steps.journal.first_missing():
-        return unreadable(execution.error)
-    return _finding_after_steps(execution.error, steps.failures.raised)
+        return unreadable(execution.error, coder)
+    return _finding_after_steps(execution.error, steps.failures.raised, coder)
 
 
-def _finding_after_steps(error: BaseException, raised: Raised) -> Finding | None:
+def _finding_after_steps(error: BaseException, raised: Raised, coder: Coder) -> Finding | None:
     """Passing on a stored failure, or choosing an outcome such as a `TerminalError`, is the job's intended path."""
     # A TaskGroup cancels the calls beside an error, and keeps that cancellation as its context.
     chain = [each for each in _chain(error, set()) if isinstance(each, Exception)]
@@ -70,8 +73,8 @@ def _finding_after_steps(error: BaseException, raised: Raised) -> Finding | None
         return None
     for each in chain:
         if isinstance(each, NoResponse) or (isinstance(each, MillpondError) and is_transient(each)):
-            return unreadable(each)
-    return Finding("error", detail=_describe(leaves(error)[0]))
+            return unreadable(each, coder)
+    return Finding("error", detail=_describe(leaves(error)[0], coder))
 
 
 def _chain(error: BaseException | None, seen: set[int]) -> Iterator[BaseException]:
@@ -83,19 +86,24 @@ def _chain(error: BaseException | None, seen: set[int]) -> Iterator[BaseExceptio
             yield from _chain(each, seen)
 
 
-def _finding_in(verdict: BaseException, step: str | None) -> Finding:
+def _finding_in(verdict: BaseException, step: str | None, coder: Coder) -> Finding:
     if not isinstance(verdict, DepartureError):
-        return Finding("refusal", step, str(verdict)) if isinstance(verdict, TerminalError) else unreadable(verdict)
+        return (
+            Finding("refusal", step, str(verdict)) if isinstance(verdict, TerminalError) else unreadable(verdict, coder)
+        )
     cause, step = verdict._departure
     if cause == "unfit_outcome":
         return Finding(cause, step, str(verdict))
     if (raised := verdict.__cause__) is None:
         return Finding(cause, step)
     if dropped := next((each for each in leaves(raised) if isinstance(each, NoResponse)), None):
-        return unreadable(dropped)
-    return Finding(cause, step, f"the workflow raised {_describe(raised)}")
+        return unreadable(dropped, coder)
+    return Finding(cause, step, f"the workflow raised {_describe(raised, coder)}")
 
 
-def _describe(error: BaseException) -> str:
+def _describe(error: BaseException, coder: Coder) -> str:
+    """With a codec, only the SDK's own messages are quoted, because the application's can contain decoded values."""
     stored = stored_error(error)
+    if coder.has_codec and type(error) not in (MillpondError, CodecError, NoResponse):
+        return str(stored["name"])
     return f"{stored['name']}: {stored['message']}".removesuffix(": ")

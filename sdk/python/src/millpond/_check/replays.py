@@ -72,7 +72,7 @@ class _Replay:
     def poll(self) -> Outcome | None:
         if self._outcome.done():
             error = self._outcome.exception()
-            return self._outcome.result() if error is None else unreadable(error)
+            return self._outcome.result() if error is None else unreadable(error, self._registry.client.coder)
         execution = self._execution
         steps = execution.task_run.steps if execution else None
         timeout = _TIMEOUT + 2 * (steps.journal.linger if steps else 0)

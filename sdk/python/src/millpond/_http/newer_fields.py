@@ -18,6 +18,7 @@ _FIELDS = {
     "started_after": None,
     "timed_out": None,
     "warnings": None,
+    "running_steps": None,
     "outage": "outage_on or a step's circuit_breaker=False has no effect",
     "discard": "discard_failed_chunks has no effect",
     "workflows": "this worker starts no workflow",

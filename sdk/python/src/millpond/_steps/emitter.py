@@ -13,7 +13,6 @@ from .._records import Wire
 from .._running import running
 from .._step_call import running_step, running_try
 from .._warnings import warn_once
-from .._wire.json import copy_report
 from .call import StepKey
 from .journal import Journal
 
@@ -53,7 +52,7 @@ class Emitter:
         self._is_completing = True
 
     def emit(self, value: object, journal: Journal | None) -> None:
-        data = copy_report("chunk", value, _CHUNK_BYTES_MAX)
+        data = self._attempt.rules.types.copy_report("chunk", value, _CHUNK_BYTES_MAX)
         chunk: Wire = {}
         if step := self.calling_step():
             if step in self._discarded:

@@ -150,6 +150,7 @@ class _Step:
 
     def _run_function(self) -> Operation[None]:
         self._started = now()
+        self._attempt.note_step_start(self._name, self._call.key.occurrence, self._started)
         try:
             with self._attempt.as_current(), self._steps.emitter.running(self._call.key, self._try_number):
                 identity = self._key.source.identity
@@ -162,6 +163,7 @@ class _Step:
             raise
         finally:
             self._duration = now() - self._started
+            self._attempt.note_step_end(self._name, self._call.key.occurrence)
         if self._attempt.has_noticed:
             # It may have returned early because it was asked to.
             self._gate.check_verdict()

@@ -266,4 +266,4 @@ class TaskRun:
 
     def refuse_in_batch_handler(self, feature: str) -> None:
         if self.attempt.rules.is_batch:
-            raise TerminalError(f"a batch handler cannot use {feature}: use a task or @app.handler")
+            raise TerminalError(f"a batch handler cannot use {feature}: use a task without batch_size")

@@ -5,7 +5,7 @@ import inspect
 import itertools
 import weakref
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -14,14 +14,14 @@ from .._context import JobContext, current_job, current_run
 from .._declarations import TASKS_PER_QUEUE, Declared, QueueDeclaration, declarable, without_idle_declared_options
 from .._errors import TerminalError, UnknownTaskError, invalid_field
 from .._operation import arun, run
-from .._options import ServiceSettings
+from .._options import apply_overlap
 from .._queue_task import QueueTask
 from .._records import Wire, read_job, task_name
 from .._send import PreparedJob
 from .._task import Task, default_name
-from .._task_rules import BATCH_RULES, DEFAULT_RULES, TaskRules
-from .._warnings import warn_once
+from .._task_rules import BATCH_RULES, DEFAULT_RULES, TaskQueueSettings, TaskRules
 from .discovery import import_task_modules
+from .failure_tasks import warn_of_failure_tasks, warn_of_portable_failure_tasks
 from .plan import Plan
 
 registries: "weakref.WeakValueDictionary[int, Registry]" = weakref.WeakValueDictionary()
@@ -38,9 +38,7 @@ def read_payload(data: object) -> tuple[str, list[Any], dict[str, Any]]:
         if isinstance(name, str) and isinstance(args, list) and isinstance(kwargs, dict):
             return name, args, kwargs
     expected = '{"task": NAME, "args": [...], "kwargs": {...}}'
-    raise TerminalError(
-        f"the payload is not of the form {expected}; @app.queue_task or @app.handler takes other payloads"
-    )
+    raise TerminalError(f"the payload is not of the form {expected}; a task with portable=True takes other payloads")
 
 
 def workflows_field(versions: Mapping[str, int]) -> Wire:
@@ -72,11 +70,11 @@ class Registry:
     """The body of each `:schedule` request, by queue and key."""
     lifespans: list[Callable[[], AbstractAsyncContextManager[object]]] = field(default_factory=list)
     queue_tasks: dict[str, QueueTask[..., Any, Any]] = field(default_factory=dict)
-    """Those that have a function."""
+    """The portable tasks that have a function."""
     senders: dict[str, Task[..., Any, Any]] = field(default_factory=dict)
     """Every task and stub, under the name with which a step stores its handles."""
     shared_settings: dict[str, Wire] = field(default_factory=dict)
-    """By queue, the `ServiceSettings` that its tasks have set, and that each must therefore state."""
+    """By queue, the `TaskQueueSettings` that its tasks have set, and that each must therefore state."""
     workflow_finder: Callable[[], dict[str, int]] = dict
     """Returns the versions of the workflows that a handler runs, such as Django's, by name."""
 
@@ -91,9 +89,16 @@ class Registry:
 
     @property
     def workflows(self) -> dict[str, int]:
-        """The version of each, by name."""
+        """The version of each that is not portable, by name."""
         own = (task._rules.workflow for task in self.tasks.values())
         return {each["name"]: each["version"] for each in own if each} | self.workflow_finder()
+
+    def workflows_in(self, queue: str) -> dict[str, int]:
+        """Returns the versions of the workflows whose jobs a queue can hold."""
+        if task := self.queue_tasks.get(queue):
+            return {queue: task._rules.workflow["version"]} if task._rules.workflow else {}
+        # `using(queue=...)` can put a workflow in any queue of tasks.
+        return self.workflows if queue not in self.handlers or queue in self.rule_finders else {}
 
     def failure_fields(self, queue: str, task: object) -> Wire:
         """Returns the settings for a task's `on_failure`. A name that is not registered yet is in the same queue."""
@@ -102,11 +107,11 @@ class Registry:
         if isinstance(task, Task) and not isinstance(task, QueueTask):
             return {"on_failure": task.queue, "on_failure_task": task.name}
         if not isinstance(task, str) or (task in self.client.queue_task_options and task not in self.tasks):
-            raise invalid_field("on_failure", task, "a task of @app.task, or its name")
+            raise invalid_field("on_failure", task, "a task that is not portable, or its name")
         return {"on_failure": self.tasks[task].queue if task in self.tasks else queue, "on_failure_task": task}
 
     def declare_queue(self, queue: str, options: Wire) -> None:
-        for task in self.tasks.values():
+        for task in (*self.tasks.values(), *self.queue_tasks.values()):
             if task.queue == queue:
                 task._rules.require_policy(options)
         shared = self.shared_settings.get(queue, {})
@@ -114,17 +119,24 @@ class Registry:
             if options[option] != shared[option]:
                 raise invalid_field(option, options[option], f"{shared[option]!r}, as the tasks of {queue} have")
             del shared[option]
-        self.client.queue_options.setdefault(queue, {}).update(options)
+        self._set_options(queue, options)
+
+    def _set_options(self, queue: str, options: Wire) -> None:
+        """The server stores all but the group limit, which is part of each fetch."""
+        stored = dict(options)
+        if "group_limit" in stored:
+            self.fetch_options.setdefault(queue, {})["group_limit"] = stored.pop("group_limit")
+        self.client.queue_options.setdefault(queue, {}).update(stored)
 
     def add_task(self, task: Task[..., Any, Any]) -> None:
         if task.queue in self.handlers or task.queue in self.client.queue_task_options:
-            raise invalid_field("queue", task.queue, "a queue without a handler or a queue task")
+            raise invalid_field("queue", task.queue, "a queue without a handler or a portable task")
         if task._options.get("on_failure_task") == task.name:
             raise invalid_field("on_failure", task.name, "another task")
         # A module registers its tasks twice if it is reloaded, or is both run as a script and imported.
         if (other := self.tasks.get(task.name)) and not _is_same_definition(other.function, task.function):
             raise invalid_field("name", task.name, "a name that no other task has")
-        task._rules.require_policy(self.client.queue_options.get(task.queue, {}))
+        task._rules.require_policy(self.client.queue_options.get(task.queue, {}) | task._queue_settings)
         self._share_settings(task)
         self.tasks[task.name] = task
         self.senders[task.name] = task
@@ -133,17 +145,17 @@ class Registry:
         )
 
     def _share_settings(self, task: Task[..., Any, Any]) -> None:
-        """A limit and a breaker apply to the whole queue, so one task must not impose them on another."""
+        """These apply to the whole queue, so one task must not impose them on another."""
         queue = task.queue
-        declared = self.client.queue_options.get(queue, {})
+        declared = self.client.queue_options.get(queue, {}) | self.fetch_options.get(queue, {})
         shared = self.shared_settings.get(queue, {})
         has_others = any(name != task.name for name in self.client.task_options.get(queue, ()))
         added = {}
-        for option in ServiceSettings.__annotations__:
+        for option in TaskQueueSettings.__annotations__:
             current = declared.get(option)
             is_inherited = option in declared and option not in shared
             wanted = task._queue_settings.get(option, current if is_inherited else None)
-            if wanted == current or (wanted in (None, False) and current in (None, False)):
+            if wanted == current or all(each is None or each is False for each in (wanted, current)):
                 continue
             if has_others or is_inherited or queue == "default":
                 expected = (
@@ -157,7 +169,7 @@ class Registry:
         task._rules.require_breaker(declared | added, remedy.replace("limit=", "circuit_breaker="))
         if added:
             self.shared_settings[queue] = shared | added
-            self.client.queue_options[queue] = declared | added
+            self._set_options(queue, added)
 
     def add_queue_task(self, task: QueueTask[..., Any, Any]) -> None:
         other = self.queue_tasks.get(task.name)
@@ -166,11 +178,19 @@ class Registry:
         options = self.client.queue_options.get(task.name, {}) | task._declared
         task._rules.cost.require_limit(options, "pass limit= too")
         task._rules.require_breaker(options, "pass circuit_breaker= too")
+        task._rules.require_policy(options)
         self.queue_tasks[task.name] = task
+        if task._batch_size:
+            self.batch_sizes[task.name] = task._batch_size
         self.senders[f"queue task {task.name}"] = task
         self.client.queue_task_options[task.name] = task._declared
 
-    def add_stub(self, stub: QueueTask[..., Any, Any]) -> None:
+    def add_stub(self, stub: Task[..., Any, Any]) -> None:
+        if stub.queue in self.client.queue_task_options:
+            raise invalid_field("queue", stub.queue, "a queue without a portable task, or portable=True instead")
+        self.senders[f"stub {stub.queue} {stub.name}"] = stub
+
+    def add_portable_stub(self, stub: QueueTask[..., Any, Any]) -> None:
         if stub.name in self.client.task_options or stub.name in self.rule_finders:
             raise invalid_field("name", stub.name, "the name of a queue without other tasks")
         self.senders[f"stub {stub.name}"] = stub
@@ -189,9 +209,8 @@ class Registry:
         self.batch_sizes[queue] = size
 
     def add_schedule(self, job: PreparedJob[Any], fields: Wire) -> None:
-        if job._task is None and job.queue not in self.queue_tasks:
-            raise invalid_field("the periodic task", job.queue, "a task with a function, not a stub")
-        schedule: Wire = {"key": job._task or job.queue, "job": without_idle_declared_options(job.fields)} | fields
+        own = {"key": job._task or job.queue, "job": without_idle_declared_options(job.fields)}
+        schedule = apply_overlap(own | fields)
         if self.schedules.setdefault((job.queue, schedule["key"]), schedule) != schedule:
             raise invalid_field("key", schedule["key"], "a different key for each schedule of a queue")
 
@@ -219,9 +238,7 @@ class Registry:
     def fetch_fields(self, queue: str) -> Wire:
         """Returns the filters with which a worker takes the queue's jobs."""
         task = self.queue_tasks.get(queue)
-        # `using(queue=...)` can put a workflow in any queue of tasks.
-        has_tasks = not task and (queue not in self.handlers or queue in self.rule_finders)
-        workflows = workflows_field(self.workflows) if has_tasks else {}
+        workflows = workflows_field(self.workflows_in(queue))
         return self.fetch_options.get(queue, {}) | (task._filters if task else {}) | workflows
 
     def declared(self, worked: Sequence[str], also: Sequence[str] = ()) -> Declared:
@@ -229,7 +246,8 @@ class Registry:
         client = self.client
         own = {*worked, *self.queues}
         tasks = client.task_options | client.task_finder()
-        _warn_of_unknown_failure_tasks(tasks)
+        warn_of_failure_tasks(tasks, self._find_rules)
+        warn_of_portable_failure_tasks(client.queue_task_options, {name for each in tasks.values() for name in each})
         queues = {name: client.declaration(name) for name in (*client.queue_options, *client.queue_task_options)}
         # Declaring no options for another program's queue would remove that program's.
         applied = list(dict.fromkeys([*(name for name in also if name in own or client.queue_options[name]), *worked]))
@@ -237,10 +255,18 @@ class Registry:
             queues[name] = self._declaration(name, tasks, is_own=name in own)
         return {"queues": queues, "applied": applied, "limits": client.limits}
 
+    def _find_rules(self, queue: str, name: str) -> TaskRules | None:
+        if find := self.rule_finders.get(queue):
+            with suppress(UnknownTaskError):
+                return find(name)
+        return self.tasks[name]._rules if name in self.tasks else None
+
     def _declaration(self, queue: str, tasks: dict[str, dict[str, Wire]], *, is_own: bool) -> QueueDeclaration:
         client = self.client
         declaration = client.declaration(queue)
         if queue in self.queue_tasks:
+            if self.workflows_in(queue):
+                declaration["workflows"] = [queue]
             return declaration
         if queue in client.queue_task_options:
             # A stub's options are only for creating the queue.
@@ -274,7 +300,7 @@ class Registry:
 
     def resolve(self, job: Wire) -> Runner:
         if owner := self.queue_tasks.get(job["queue"]):
-            call = functools.partial(_call_with_input, owner)
+            call = functools.partial(_call_with_jobs if owner._batch_size else _call_with_input, owner)
             return Runner(call, owner._is_async, owner._rules)
         if handler := self.handlers.get(job["queue"]):
             is_async = job["queue"] in self.async_handlers
@@ -291,17 +317,6 @@ class Registry:
         return Runner(functools.partial(_call, task), task._is_async, task._rules)
 
 
-def _warn_of_unknown_failure_tasks(by_queue: dict[str, dict[str, Wire]]) -> None:
-    """A misspelt name would otherwise show only after the first failure."""
-    tasks = {name: options for each in by_queue.values() for name, options in each.items()}
-    for name, options in tasks.items():
-        if (wanted := options.get("on_failure_task")) and wanted not in tasks:
-            warn_once(
-                f"on_failure of {name} is {wanted!r}, which this worker has not loaded; a task's default name is "
-                "module.function"
-            )
-
-
 def _call(task: Task[..., Any, Any], job: Wire) -> object:
     args, kwargs = current_run().arguments(*read_payload(job["data"]))
     return _start(task, args, kwargs)
@@ -310,6 +325,10 @@ def _call(task: Task[..., Any, Any], job: Wire) -> object:
 def _call_with_input(task: QueueTask[..., Any, Any], job: Wire) -> object:
     args, _ = current_run().arguments(task.name, task._arguments_for(job["data"]), {})
     return _start(task, args, {})
+
+
+def _call_with_jobs(task: QueueTask[..., Any, Any], _: Wire) -> object:
+    return task.function(current_job().jobs)
 
 
 def _start(task: Task[..., Any, Any], args: list[Any], kwargs: dict[str, Any]) -> object:

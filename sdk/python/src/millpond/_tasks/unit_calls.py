@@ -33,6 +33,9 @@ def child_stub(registry: Registry, stubs: Mapping[str, object], step: Wire, inde
     elif task_name(job) in registry.tasks or job["queue"] in registry.rule_finders:
         rules = registry.resolve(job).rules
         payload = job["data"]
+    elif remote := registry.senders.get(f"stub {job['queue']} {task_name(job)}"):
+        rules = remote._rules
+        payload = job["data"]
     else:
         rules = DEFAULT_RULES
         payload = None

@@ -33,7 +33,9 @@ def with_utc_times(value: Any, dumped: object) -> object:
     if not isinstance(value, datetime) or not isinstance(dumped, str):
         return _map_parts(with_utc_times, value, dumped, set())
     if value.utcoffset() is None:
-        warn_once("a queue task has sent a datetime without a time zone, which another language may refuse or misread")
+        warn_once(
+            "a portable task has sent a datetime without a time zone, which another language may refuse or misread"
+        )
     # A model's own format stays.
     elif dumped == value.isoformat():
         with suppress(OverflowError):

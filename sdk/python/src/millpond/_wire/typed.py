@@ -8,15 +8,15 @@ import inspect
 import re
 import sys
 import typing
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from types import NoneType, SimpleNamespace
 from typing import Any
 
-from .._errors import MillpondError, hides_values, invalid_field
+from .._errors import InvalidReportError, MillpondError, hides_values, invalid_field
 from .._warnings import warn_once
 from .dumped import differences, with_sorted_sets, with_utc_times, without_defaults, without_unset_nulls
-from .json import copy_json, encode
+from .json import copy_json, copy_report, encode
 
 _PYDANTIC_MIN = (2, 11)
 _RESULT = "return"
@@ -47,6 +47,7 @@ class Types:
 
     _signals: Mapping[str, object] | None = None
     _is_portable = False
+    _is_typed = False
     _names: Mapping[str, str] = {}
 
     def __init__(
@@ -83,6 +84,7 @@ class Types:
         self._adapters: dict[str, Any] = {}
         self._normalize = normalize
         self._is_portable = is_portable
+        self._is_typed = typed
         if signals is not None:
             self._signals = _checked_signals(signals)
 
@@ -90,6 +92,11 @@ class Types:
     def serves_handles(self) -> bool:
         """Whether the handle of a job needs these conversions."""
         return self.has_result_type or self._signals is not None
+
+    @property
+    def parameters(self) -> Iterable[inspect.Parameter]:
+        """Those that a job's arguments fill."""
+        return self._signature.parameters.values()
 
     def is_plain(self, parameter: str) -> bool:
         """Returns whether parsing an argument always gives the same value."""
@@ -142,6 +149,21 @@ class Types:
 
     def dump_result(self, value: object) -> object:
         return self._dump(_RESULT, "its result", value)
+
+    def copy_report(self, field: str, value: object, bytes_max: int, *, may_be_none: bool = True) -> object:
+        """Copies a chunk or progress. That of a typed task can contain models, and what else Pydantic writes as JSON."""
+        try:
+            return copy_report(field, value, bytes_max, may_be_none=may_be_none)
+        except InvalidReportError as refusal:
+            if not self._is_typed:
+                raise
+            try:
+                dumped = _any_adapter().dump_python(value, mode="json", by_alias=self._is_portable or None)
+            except Exception:  # noqa: BLE001 - a model's own serializer can raise anything
+                raise refusal from None
+        if self._is_portable:
+            dumped = without_unset_nulls(value, with_utc_times(value, dumped))
+        return copy_report(field, dumped, bytes_max, may_be_none=may_be_none)
 
     def load_result(self, value: object) -> Any:
         return self.load(_RESULT, "result", value)
@@ -247,6 +269,14 @@ class Types:
 
 
 _UNTYPED = Types(lambda: None, False, 0, lambda value: value)
+
+
+@functools.cache
+def _any_adapter() -> Any:
+    from pydantic import TypeAdapter
+
+    # By default, NaN would become null instead of an error.
+    return TypeAdapter(Any, config={"ser_json_inf_nan": "constants"})
 
 
 def result_types(function: Callable[..., object], typed: bool, stated: object = None) -> Types:

@@ -10,6 +10,7 @@ It exchanges JSON with each of its processes, which send lines and receive frame
 | supervisor | `["run", start_by, [[number, job], ...]]` | Run these, unless the monotonic time `start_by` has passed. |
 | process | `["starting", number, retries_timeout, timeout]` | Sent before it reads the clock, so silence until `start_by` means no start. |
 | process | `["progress", "log" or "chunk", number, value]` | |
+| process | `["running_steps", number, [[name, occurrence, start], ...]]` | The steps that have run for a second. |
 | process | `["ended", number, has_listeners, verb, fields, holds]` | The slot is free, unless it has listeners. |
 | supervisor | `["event", number, event or null]` | The settlement is stored, or will not be. |
 | process | `["announced", number]` | The listeners have returned, and the slot is free. |

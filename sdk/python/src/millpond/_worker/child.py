@@ -5,7 +5,7 @@ import contextvars
 import functools
 import os
 import signal
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import Future
 from contextlib import AsyncExitStack
 from typing import Any
@@ -35,6 +35,10 @@ CLEAN_UP_WAIT = 5.0
 """How long a task has to end after its exception."""
 
 _CONTAINMENT_INTERVAL = 0.1
+# Steps are polled, so that a short one costs no message.
+_STEPS_INTERVAL = 0.5
+_STEP_AGE_MIN = 1.0
+_STEPS_MAX = 20
 
 
 def interrupt_signal() -> int:
@@ -48,6 +52,7 @@ class _Attempt(Execution):
     """Whether its own function has ended. A call of `asyncio.to_thread` can still be running."""
     may_commit = False
     """Whether it has completed its job in a transaction."""
+    _reported_steps: Sequence[object] = []
 
     def __init__(self, number: int, registry: Registry, job: Wire, report: Report, postponer: Postponer) -> None:
         super().__init__(registry, job, report)
@@ -65,6 +70,12 @@ class _Attempt(Execution):
 
     def note_completion(self) -> None:
         self.may_commit = True
+
+    def report_running_steps(self, send: Callable[..., None]) -> None:
+        steps = self.state.steps_running_since(now() - _STEP_AGE_MIN)[:_STEPS_MAX]
+        if steps != self._reported_steps:
+            self._reported_steps = steps
+            send("running_steps", self.number, steps)
 
     def release(self, fields: Wire) -> None:
         self.settlement = Settlement("release", fields)
@@ -149,7 +160,13 @@ class Child:
             enable_logging()
             self._loop.add_reader(self._channel.socket, self._read)
             self._send("ready")
+            self._report_running_steps()
             await self._closed.wait()
+
+    def _report_running_steps(self) -> None:
+        self._loop.call_later(_STEPS_INTERVAL, self._report_running_steps)
+        for attempt in [*self._running.values()]:
+            attempt.report_running_steps(self._send)
 
     def _read(self) -> None:
         try:

@@ -28,6 +28,7 @@ from .supervisor import Supervisor
 
 _CONCURRENCY = 8
 _SECONDS_MAX = 14 * 86400
+_SERVICE_LENGTH_MAX = 255
 
 
 def _number(kind: Callable[[str], float], least: int, most: int) -> Callable[[str], float]:
@@ -66,6 +67,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         metavar="A,B",
         help="the job queues to work (default: those of all tasks and handlers)",
     )
+    add("--service", metavar="NAME", help="the owner of its schedules, whose workers remove those that it drops")
     add("--processes", type=_number(int, 1, 256), default=1, metavar="N", help="processes that run tasks (default: 1)")
     add(
         "--concurrency",
@@ -124,6 +126,9 @@ def check_arguments(arguments: Mapping[str, Any]) -> dict[str, Any]:
             raise ArgumentTypeError(f"{name}: {error}") from None
     if checked["max_time"] and checked["reload"]:
         raise ArgumentTypeError("--max-time is not allowed with --reload, which would start the worker again")
+    service = checked["service"]
+    if service is not None and not (isinstance(service, str) and 1 <= len(service) <= _SERVICE_LENGTH_MAX):
+        raise ArgumentTypeError(f"--service is {service!r:.300}, expected 1 to {_SERVICE_LENGTH_MAX} characters")
     if (host := checked["health_host"]) is not None:
         if not isinstance(host, str) or not host:
             raise ArgumentTypeError(f"--health-host is {host!r}, expected a host name or an IP address")

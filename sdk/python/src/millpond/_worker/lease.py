@@ -81,6 +81,8 @@ class Lease:
 
     def keep_after_crash(self) -> None:
         self.on_lost = None
+        if self.reporter:
+            self.reporter.add("running_steps", [])
         # The job's `step_count` is from the fetch, and misses the steps that the task has stored since.
         self.job["has_run_under_lease"] = True
 

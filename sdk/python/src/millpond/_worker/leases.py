@@ -127,6 +127,8 @@ class Leases:
                 self._link.spawn(self._finish_stopping(lease))
             return
         lease.begin_settlement(settlement, size)
+        if lease.reporter:
+            lease.reporter.drop_steps()
         holds = [self._store_hold(lease.job, *request) for request in hold_requests(lease.job, settlement)]
         if lease.reporter or holds:
             self._link.spawn(self._prepare_and_send(lease, holds))

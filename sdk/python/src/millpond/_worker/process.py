@@ -10,6 +10,7 @@ import asyncio
 import functools
 import itertools
 import math
+import subprocess
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -108,6 +109,10 @@ class Process(asyncio.Protocol):
         connect = asyncio.get_running_loop().create_unix_connection
         self._side, _ = await connect(asyncio.Protocol, sock=self._launched.side_channel)
         await connect(lambda: self, sock=self._launched.channel)
+
+    @property
+    def child(self) -> subprocess.Popen[bytes]:
+        return self._child
 
     @property
     def can_log(self) -> bool:

@@ -8,6 +8,7 @@ import sys
 from contextlib import suppress
 
 from .application import unblock_user_signals, user_signals
+from .zombies import reap_zombies
 
 _VARIABLE = "MILLPOND_RELOADER_PID"
 _POLL_MILLISECONDS = 200
@@ -59,6 +60,7 @@ class _Reloader:
         for turn, changes in enumerate(watch):
             if self._is_stopping:
                 break
+            reap_zombies([self._worker])
             if changes or not turn:
                 self._restart(sorted(path for _, path in changes))
             elif self._worker and self._worker.poll() is not None:

@@ -1,4 +1,4 @@
-"""The progress, logs and chunks of one attempt. Each report is a write, so only chunks cause more than two a second."""
+"""An attempt's progress, logs, chunks and running steps. A report is a write, so only chunks cause over two a second."""
 
 import asyncio
 import functools
@@ -10,6 +10,7 @@ from .._attempt.state import add_warning
 from .._clock import now
 from .._errors import MillpondError
 from .._http.connection import is_transient, is_worker_outage
+from .._options import duration
 from .._records import Wire
 from .._streams.buffer import PAGE_CHUNKS_MAX, ChunkBuffer, gaps_for
 from .._warnings import warn_once
@@ -37,6 +38,9 @@ class Reporter:
         self._lines: deque[str] = deque()
         self._characters = 0
         self._chunks = ChunkBuffer()
+        self._steps: list[Any] = []
+        """The name, occurrence and start of each running step. No flush waits for them."""
+        self._has_unsent_steps = False
         self._has_streams = True
         self._is_stream_full = False
         self._unsent_gaps: list[Wire] = []
@@ -60,6 +64,8 @@ class Reporter:
         return self._has_streams and (not self._is_stream_full or "discard" in chunk)
 
     def add(self, kind: str, value: Any) -> None:
+        if kind == "running_steps":
+            return self._set_steps(value)
         is_accepted = self._takes(value) if kind == "chunk" else not self._refused
         if not is_accepted:
             return
@@ -78,6 +84,19 @@ class Reporter:
             while len(self._lines) > _LINES_MAX or self._characters > _CHARACTERS_MAX:
                 self._characters -= len(self._lines.popleft())
                 self._fields["dropped_count"] = self._fields.get("dropped_count", 0) + 1
+        self._start_sending()
+
+    def drop_steps(self) -> None:
+        """Saves their report, because the end of the lease clears them."""
+        self._has_unsent_steps = False
+
+    def _set_steps(self, steps: list[Any]) -> None:
+        if steps != self._steps:
+            self._steps = steps
+            self._has_unsent_steps = True
+            self._start_sending()
+
+    def _start_sending(self) -> None:
         if not self._is_sending:
             self._is_sending = True
             self._link.spawn(self._send_all())
@@ -96,7 +115,7 @@ class Reporter:
             self._ending.clear()
 
     async def _send_all(self) -> None:
-        while self._has_unsent:
+        while self._has_unsent or self._has_unsent_steps:
             stored = self._stored
             has_overflowed = self._chunks.has_overflowed
             reports = self._take_reports()
@@ -114,6 +133,9 @@ class Reporter:
     def _take_reports(self) -> list[Wire]:
         reports: list[Wire] = [{"chunks": page} for page in self._chunks.take()] or [{}]
         reports[-1] |= self._fields | {"logs": list(self._lines)}
+        if self._has_unsent_steps:
+            self._has_unsent_steps = False
+            reports[-1]["running_steps"] = self._steps
         self._fields = {}
         self._lines.clear()
         self._characters = 0
@@ -141,8 +163,10 @@ class Reporter:
                 if not await self._persist(report | {"chunks": gaps}):
                     return
                 self._unsent_gaps = gaps_for(gaps + self._unsent_gaps)
-        if any(report.values()) or "progress" in report:
+        if "progress" in report or any(value for name, value in report.items() if name != "running_steps"):
             await self._store_without_chunks(report)
+        elif "running_steps" in report:
+            await self._persist(report)
 
     async def _store_without_chunks(self, report: Wire) -> None:
         if not self._refused and (refusal := await self._persist(report)):
@@ -159,6 +183,12 @@ class Reporter:
     async def _send(self, body: Wire) -> MillpondError | None:
         """Returns a refusal, and raises an error that is worth another try."""
         started = now()
+        if "running_steps" in body:
+            steps = [
+                {"name": name, "occurrence": occurrence, "elapsed": duration(started - start)}
+                for name, occurrence, start in body["running_steps"]
+            ]
+            body = body | {"running_steps": steps}
         try:
             reply = await self._link.post(f"{self._path}:report", body)
         except MillpondError as error:

@@ -34,12 +34,18 @@ class Settings:
     drain: bool
     log_level: str
     max_time: float | None = None
+    service: str | None = None
     health_port: int | None = None
     health_host: str | None = None
     entry_command: list[str] = field(default_factory=list)
     """The script or `-m` module, with arguments, through which a process starts. It calls `serve_if_launched`."""
     directory: str = field(default_factory=os.getcwd)
     import_path: list[str] = field(default_factory=lambda: list(map(str, sys.path)))
+
+    @property
+    def is_bounded(self) -> bool:
+        """Whether the worker exits by itself, when idle or at a time limit."""
+        return self.drain or self.max_time is not None
 
 
 def load(settings: Settings) -> Registry:

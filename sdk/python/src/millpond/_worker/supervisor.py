@@ -3,6 +3,8 @@
 import asyncio
 import math
 import signal
+import subprocess
+from collections.abc import Iterator
 from typing import Any
 
 from .._clock import now
@@ -21,9 +23,11 @@ from .log_relay import LogRelay
 from .pool import TICK, Pool
 from .process import INTERRUPT_WAIT
 from .reload import has_lost_reloader
-from .schedules import CHECK_INTERVAL, Schedules
+from .schedule_owner import ScheduleOwner
+from .schedules import CHECK_INTERVAL, IDLE_CHECK_INTERVAL, Schedules
 from .settings import Settings, StartError, logger
 from .watcher import Source, Watcher
+from .zombies import reap_zombies
 
 # How long a stop waits for the server to take back the jobs of interrupted tasks.
 _STOP_MARGIN = 2.0
@@ -92,7 +96,7 @@ class Supervisor:
                 loop.add_signal_handler(each, self._pool.forward, each)
         self._link.spawn(self._start())
         try:
-            await self._supervise()
+            await self._supervise(is_embedded=first is None)
         except (StartError, MillpondError):
             raise
         except Exception as error:
@@ -116,20 +120,22 @@ class Supervisor:
         """Fails a run with `--drain` or `--max-time` that could not work, which would look like an empty queue."""
         if self._failure:
             raise StartError(self._failure)
-        is_bounded = self._settings.drain or self._settings.max_time is not None
-        if is_bounded and (count := len(self._leases.held)):
+        if self._settings.is_bounded and (count := len(self._leases.held)):
             raise StartError(f"the server has not confirmed the settlement of every job ({count} left)")
         if self._has_reached_limit and (error := await self._link.find_outage()):
             raise StartError(f"--max-time passed while the server was unavailable: {error}")
         if self._was_starting_at_limit:
             raise StartError("--max-time passed before the first fetch, so no job ran")
 
-    async def _supervise(self) -> None:
+    async def _supervise(self, *, is_embedded: bool) -> None:
         try:
             while not self._has_stopped():
                 if self._link.crash:
                     raise self._link.crash
                 self._pool.check()
+                # A program that embeds the worker may wait for children of its own.
+                if not is_embedded:
+                    reap_zombies(self._children())
                 self._leases.send_heartbeats()
                 if self._interrupt_at is None:
                     self._stop_if_due()
@@ -141,9 +147,15 @@ class Supervisor:
             self._pool.kill_tasks()
             await self._link.close()
 
+    def _children(self) -> Iterator[subprocess.Popen[bytes] | None]:
+        yield from (process.child for process in self._pool.processes)
+        if self._server.attached:
+            yield self._server.attached.process
+
     async def _start(self) -> None:
         link = self._link
-        schedules = Schedules(self._server, self._plan, self._declarations, self._id)
+        owner = ScheduleOwner(self._id, self._plan["queues"], self._settings.service, self._settings.is_bounded)
+        schedules = Schedules(self._server, self._plan, self._declarations, owner)
         # An attached server that a lifespan has started would end with that process.
         if not self._server.attached:
             self._pool.open()
@@ -191,8 +203,9 @@ class Supervisor:
 
     async def _keep(self, schedules: Schedules) -> None:
         logged = ""
-        while schedules.needs_checks:
-            await asyncio.sleep(CHECK_INTERVAL)
+        interval = CHECK_INTERVAL
+        while True:
+            await asyncio.sleep(interval)
             if self._interrupt_at is not None:
                 return
             try:
@@ -201,6 +214,7 @@ class Supervisor:
                 if not is_outage(error) and str(error) != logged:
                     logged = str(error)
                     logger.error("%s", logged)
+            interval = IDLE_CHECK_INTERVAL if schedules.is_idle else CHECK_INTERVAL
 
     def _wake(self) -> None:
         """Advances the fetcher after this loop iteration has read all messages, so that they share requests."""

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, nullcontext, suppress
 from types import TracebackType
 from typing import Any, ParamSpec, TypeVar, Unpack
+from uuid import UUID
 
 import django
 from asgiref.sync import async_to_sync
@@ -29,6 +30,7 @@ from .._client import DEFAULT_SCHEMA, Client, Hooks
 from .._context import current_run
 from .._declarations import declarable, is_declarable_name, with_declared_options
 from .._errors import JobSuspended, MillpondError, SnoozeError, TerminalError, UnknownTaskError, chosen_outcome
+from .._handle import JobHandle
 from .._http.read_only import is_read_only
 from .._operation import run
 from .._options import Duration, ScheduleOptions, given, schedule_fields
@@ -184,6 +186,10 @@ class MillpondBackend(BaseTaskBackend):
         self.validate_task(task)
         names = frozenset([*getattr(task, "given_options", ()), *given(run_after=task.run_after)])
         return dataclasses.replace(self._prepare(task, args, kwargs), _follows_transaction=True, _given=names)
+
+    def job(self, task: Task[..., R], id: str | UUID) -> JobHandle[R]:
+        """Returns the handle of a task's job. `task.job(id)` is the same, but type checkers know only Django's class."""
+        return self.app.job_queue(task.queue_name).job(id)._with_types(rules_of(task, self.options).types)
 
     def periodic(
         self,
@@ -404,7 +410,7 @@ def _close_with_test_database(app: Millpond, creation: Any) -> None:
 
 
 def get_backend(alias: str = "default") -> MillpondBackend:
-    """Returns a backend of the TASKS setting, with the type that has `app`, `prepare` and `periodic`."""
+    """Returns a backend of the TASKS setting, with the type that has `app`, `job`, `prepare` and `periodic`."""
     backend = task_backends[alias] if alias in task_backends.settings else None
     if not isinstance(backend, MillpondBackend):
         raise ImproperlyConfigured(f"the BACKEND of TASKS[{alias!r}] must be millpond.django.MillpondBackend")

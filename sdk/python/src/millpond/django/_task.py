@@ -7,9 +7,11 @@ import inspect
 import sys
 from collections.abc import Callable
 from typing import Any, TypeVar, Unpack, cast, overload
+from uuid import UUID
 
 from .._declarations import declared_workflow
 from .._errors import invalid_field
+from .._handle import JobHandle
 from .._options import ServiceSettings, given, given_names, overridden, to_wire
 from .._task_rules import TaskOptions, TaskRules, take_rule_options
 from ._api import Task, normalize_json, require_backport
@@ -96,6 +98,13 @@ class MillpondTask(Task):  # type: ignore[type-arg]
         task = cast(MillpondTask, Task.using(self, **standard))
         names = self.given_options | given_names(options | given(priority=standard["priority"]))
         return dataclasses.replace(task, job_options=overridden(self.job_options, options), given_options=names)
+
+    def job(self, id: str | UUID) -> JobHandle[Any]:
+        """Returns the handle of a job in this task's queue, given the `id` of its result."""
+        backend: Any = self.get_backend()
+        if not issubclass(backend.task_class, MillpondTask):
+            raise invalid_field("backend", self.backend, "the alias of a MillpondBackend")
+        return cast("JobHandle[Any]", backend.job(self, id))
 
 
 def options_of(task: Task[..., Any]) -> tuple[dict[str, Any], dict[str, Any]]:

@@ -55,9 +55,11 @@ def load_error(gate: Gate, entry: Wire) -> BaseException:
     name = entry["name"]
     replay = replay_of(entry)
     if "unstorable" in replay:
+        is_hidden = gate.attempt.is_check and gate.attempt.client.coder.has_codec
+        quoted = "" if is_hidden else f". Its message was: {entry['error'].get('message')}"
         gate.fail(
             f"step {name!r} raised {replay['unstorable']}, which cannot be restored; catch it inside the step, or list "
-            f"it or a base class in the workflow's `errors`. Its message was: {entry['error'].get('message')}",
+            f"it or a base class in the workflow's `errors`{quoted}",
             name,
         )
     codec = _ErrorCodec(gate, name)

@@ -1,0 +1,51 @@
+"""The server lists every task, runs it from the CLI, and names it in jobs and events."""
+
+import json
+import subprocess
+
+from support import BINARY, WAIT, eventually, extend_tasks, request
+
+from millpond import current_job
+
+
+def test_every_task_is_listed_and_runs_from_the_cli(tasks, server, worker):
+    extend_tasks("""
+        app.task(name="own", portable=True)(lambda value: [value])
+        app.workflow(name="own-workflow", portable=True)(lambda value: [value])
+        app.task(name="own-batch", portable=True, batch_size=5)(lambda jobs: [[job.data] for job in jobs])
+        app.workflow(name="shared-workflow")(lambda a: [a])
+        app.stub("remote", queue="elsewhere")
+        app.stub("portable-remote", portable=True)
+    """)
+    worker()
+    eventually(tasks.app.workers)
+    listed = {each["name"] for each in request(f"{server.url}/v1/tasks")["tasks"]}
+    assert listed >= {"tasks.add", "tasks.echo", "own", "own-workflow", "own-batch", "shared-workflow"}
+    assert not listed & {"remote", "portable-remote", "default"}
+    for name, input, output in [
+        ("tasks.add", {"a": 1, "b": 2}, 3),
+        ("tasks.add", [3, 4], 7),
+        ("tasks.echo", "text", "text"),
+        ("shared-workflow", {"a": 1}, [1]),
+        *((name, {"a": 1}, [{"a": 1}]) for name in ("own", "own-workflow", "own-batch")),
+    ]:
+        command = [BINARY, "task", "run", name, json.dumps(input), "--wait", "--url", server.url]
+        subprocess.run(command, check=True, timeout=WAIT)
+        jobs = [job for queue in tasks.app.job_queues() for job in tasks.app.job_queue(queue.name).find_jobs(task=name)]
+        assert (jobs[-1].task, jobs[-1].output) == (name, output)
+
+
+def test_jobs_and_events_have_a_task_and_a_status(local, drain):
+    child = local.task(name="child")(lambda: 1)
+    parent = local.task(name="parent")(lambda: current_job().call("part", child.prepare()))
+    waiter = local.task(name="waiter")(lambda: current_job().receive_signal("go"))
+    handles = [parent.enqueue(), waiter.enqueue(), child.using(delay=3600).enqueue()]
+    drain()
+    handles.append(child.enqueue())
+    expected = [("parent", "completed"), ("waiter", "waiting"), ("child", "deferred"), ("child", "ready")]
+    assert [(job.task, job.status) for job in (handle.get() for handle in handles)] == expected
+    first = [next(each for each in handle.events() if each.type in ("state", "result")) for handle in handles]
+    assert [(event.task, event.status) for event in first] == expected
+    queue = local.job_queue("default")
+    assert len(queue.find_jobs(task="child")) == 3
+    assert [job.id for job in queue.find_jobs(task="child", exclude_children=True)] == [each.id for each in handles[2:]]
