@@ -18,8 +18,8 @@ describe('flows', () => {
     assert.deepEqual(await fixture.millpond.getFlow(flowId), {
       id: flowId,
       jobs: [
-        member('flow_id', { blocked: false, dependsOn: [], onParentFailure: 'block' }),
-        member('flowId', { blocked: true, dependsOn: ['flow_id'], onParentFailure: 'run' })
+        member('flow_id', { status: 'ready', blocked: false, dependsOn: [], onParentFailure: 'block' }),
+        member('flowId', { status: 'blocked', blocked: true, dependsOn: ['flow_id'], onParentFailure: 'run' })
       ]
     })
     const jobs = [...(await queue.fetch()), await queue.getJob(ids.flowId)]

@@ -29,7 +29,8 @@ function startTerminal(t, commands, options) {
     if (!closed) process.kill(-child.pid, name)
     await eventually(`\`${commands.trim()}\` ends`, () => closed)
   }
-  t.after(() => signal('SIGKILL'))
+  // `millpond dev` runs its command in another process group, which SIGKILL would leave running.
+  t.after(() => signal('SIGTERM'))
   return {
     ended,
     output: () => output,
@@ -56,8 +57,9 @@ function isShown(shown, output) {
 async function click(url, ...patterns) {
   const open = async (path) => {
     const response = await fetch(new URL(path.replaceAll('&#x2f;', '/').replaceAll('&amp;', '&'), url))
-    assert.equal(response.status, 200, path)
-    return response.text()
+    const html = await response.text()
+    assert.equal(response.status, 200, `${path}:\n${html}`)
+    return html
   }
   let html = await open('/')
   for (const pattern of patterns) {
@@ -73,14 +75,19 @@ test('the Node tutorial works from the archives', async (t) => {
   const options = { cwd, env: { ...env, MILLPOND_LISTEN: '127.0.0.1:0' } }
   const commands = blocks(page.replaceAll('/path/to/millpond/dist', JSON.stringify(dist)), 'sh')
   const outputs = blocks(page, 'text')
-  const startNext = () => startTerminal(t, commands.shift(), options)
+  let url
+  // Only the CLI needs the port. The application finds the server by its data directory.
+  const startNext = () => {
+    const block = commands.shift()
+    return startTerminal(t, url ? block.replaceAll('npx millpond', `MILLPOND_URL=${url} $&`) : block, options)
+  }
   async function runNext() {
     const terminal = startNext()
     assert.equal(await terminal.ended, 0, terminal.output())
     return terminal.output()
   }
   const jobsIn = async (state) => {
-    const response = await fetch(`${options.env.MILLPOND_URL}/v1/jobQueues/emails:find`, {
+    const response = await fetch(`${url}/v1/jobQueues/emails:find`, {
       method: 'POST',
       headers: { 'content-type': 'application/json' },
       body: JSON.stringify({ states: [state] })
@@ -89,26 +96,25 @@ test('the Node tutorial works from the archives', async (t) => {
     return (await response.json()).jobs.length
   }
 
-  // Install, and start a server.
+  // Install, write a task, and start the worker.
   await runNext()
-  const server = startNext()
-  await server.shows(outputs.shift().replace(':8400', ':…'))
-  options.env.MILLPOND_URL = await eventually('the address is complete', () => {
-    return /listening on (\S+)\n/.exec(server.output())?.[1]
-  })
-
-  // Send a job, and work it.
   for (const source of blocks(page, 'ts')) writeFileSync(join(cwd, /^\/\/ (\S+)\n/.exec(source)[1]), source)
-  assertShown(outputs.shift(), await runNext())
   const worker = startNext()
+  await worker.shows(outputs.shift().replace(':8400', ':…'))
+  url = /listening on (\S+)\n/.exec(worker.output())[1]
+
+  // List the task, and run it.
+  await eventually('the worker is listed', async () => (await (await fetch(`${url}/v1/workers`)).json()).workers.length)
+  assertShown(outputs.shift(), await runNext())
+  assertShown(outputs.shift(), await runNext())
   await worker.shows(outputs.shift())
 
-  // Make a job fail, and find out why.
-  await runNext()
+  // Send a job that fails, and find out why.
+  assertShown(outputs.shift(), await runNext())
   await worker.shows(outputs.shift())
   await eventually('the job has failed', async () => (await jobsIn('failed')) === 1)
   assertShown(outputs.shift(), await runNext())
-  const job = await click(options.env.MILLPOND_URL, /^Failures$/, /ENOENT/, /^[0-9a-f-]{36}$/)
+  const job = await click(url, /^Failures$/, /ENOENT/, /^[0-9a-f-]{36}$/)
   assert.match(job, /bob@example\.com/)
   assert.match(job, /tasks\.mts:\d+/)
 
@@ -119,6 +125,5 @@ test('the Node tutorial works from the archives', async (t) => {
   assertShown(outputs.shift(), await runNext())
 
   await worker.interrupt()
-  await server.interrupt()
   assert.deepEqual({ commands, outputs }, { commands: [], outputs: [] }, 'the test skipped blocks of the page')
 })

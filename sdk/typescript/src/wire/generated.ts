@@ -85,6 +85,7 @@ export interface components {
             error?: string;
             expire_in: string;
             finish_time?: string;
+            first_start_time?: string;
             flow_id?: string;
             group?: components["schemas"]["JobGroup"];
             has_input?: boolean;
@@ -123,13 +124,16 @@ export interface components {
             retry_factor_permille?: number;
             retry_limit: number;
             root_id?: string;
+            running_steps?: components["schemas"]["RunningStep"][];
             singleton_key?: string;
             source?: components["schemas"]["JobSource"];
             start_at: string;
             start_time?: string;
             state: components["schemas"]["JobState"];
+            status?: components["schemas"]["JobStatus"];
             step_count?: number;
             step_scope?: string;
+            task?: string;
             throttle_time?: string;
             trace_context?: {
                 [key: string]: string;
@@ -230,6 +234,11 @@ export interface components {
                     logs?: string[] | null;
                     number?: number | null;
                     progress?: unknown;
+                    running_steps?: {
+                        elapsed: string;
+                        name: string;
+                        occurrence?: number | null;
+                    }[] | null;
                     warnings?: string[] | null;
                 } | null;
                 retry_count?: number | null;
@@ -275,6 +284,11 @@ export interface components {
                     logs?: string[] | null;
                     number?: number | null;
                     progress?: unknown;
+                    running_steps?: {
+                        elapsed: string;
+                        name: string;
+                        occurrence?: number | null;
+                    }[] | null;
                     warnings?: string[] | null;
                 } | null;
                 retry_count?: number | null;
@@ -306,6 +320,11 @@ export interface components {
                     logs?: string[] | null;
                     number?: number | null;
                     progress?: unknown;
+                    running_steps?: {
+                        elapsed: string;
+                        name: string;
+                        occurrence?: number | null;
+                    }[] | null;
                     warnings?: string[] | null;
                 } | null;
                 retry_count?: number | null;
@@ -344,6 +363,7 @@ export interface components {
             created_after?: string | null;
             created_before?: string | null;
             data?: unknown;
+            exclude_children?: boolean | null;
             finished_after?: string | null;
             finished_before?: string | null;
             flow_id?: string | null;
@@ -355,6 +375,7 @@ export interface components {
             page_token?: string | null;
             singleton_key?: string | null;
             states?: ("created" | "retry" | "active" | "completed" | "cancelled" | "failed" | "ready" | "deferred" | "blocked")[] | null;
+            task?: string | null;
             text?: string | null;
             waiting_for?: ("wait" | "call" | "sleep" | "run" | "none")[] | null;
         };
@@ -754,6 +775,7 @@ export interface components {
             state?: components["schemas"]["JobState"];
         };
         JobState: "created" | "retry" | "active" | "completed" | "cancelled" | "failed";
+        JobStatus: "ready" | "deferred" | "waiting" | "blocked" | "active" | "completed" | "failed" | "cancelled";
         JobStep: {
             call?: components["schemas"]["JobCall"];
             deadline?: string;
@@ -923,6 +945,11 @@ export interface components {
             queue: string;
         };
         RefusalReason: "duplicate_id" | "duplicate_key" | "policy" | "throttled" | "debounced";
+        RunningStep: {
+            name: string;
+            occurrence: number;
+            start_time: string;
+        };
         Sample: {
             active_count: number;
             backlog_warning: boolean;
@@ -1042,6 +1069,7 @@ export type JobSendInput = components['schemas']['JobSendInput'];
 export type JobSignalSent = components['schemas']['JobSignalSent'];
 export type JobSource = components['schemas']['JobSource'];
 export type JobState = components['schemas']['JobState'];
+export type JobStatus = components['schemas']['JobStatus'];
 export type JobStep = components['schemas']['JobStep'];
 export type JobStepResult = components['schemas']['JobStepResult'];
 export type JobStepsStored = components['schemas']['JobStepsStored'];
@@ -1067,6 +1095,7 @@ export type Policy = components['schemas']['Policy'];
 export type Problem = components['schemas']['Problem'];
 export type RedriveDestination = components['schemas']['RedriveDestination'];
 export type RefusalReason = components['schemas']['RefusalReason'];
+export type RunningStep = components['schemas']['RunningStep'];
 export type Sample = components['schemas']['Sample'];
 export type SampleList = components['schemas']['SampleList'];
 export type ScheduleKind = components['schemas']['ScheduleKind'];

@@ -1,6 +1,6 @@
 /** Types of the native client. Durations are milliseconds and times are `Date`s. */
 
-export type { AttemptOutcome, JobState, Policy, RefusalReason } from './generated.js'
+export type { AttemptOutcome, JobState, JobStatus, Policy, RefusalReason } from './generated.js'
 export type * from './types/flows.js'
 export type * from './types/jobs.js'
 export type * from './types/limits.js'

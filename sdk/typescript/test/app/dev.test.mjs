@@ -93,6 +93,7 @@ describe('millpond dev', { concurrency: true }, () => {
     assert.doesNotMatch((await runCommand(['queue', 'list'], { cwd, env })).stderr, /millpond dev/)
     assert.doesNotMatch((await runCommand(['queue', 'list', '--server', other.url], { cwd })).stderr, /millpond dev/)
     assert.equal(other.requests.length, 2)
+    assert.doesNotMatch((await runCommand(['queue', 'list', '--data-dir', 'none'], { cwd })).stderr, /using the server/)
 
     const second = await runCommand(['dev', '--data-dir', data, ...LISTEN], { cwd })
     assert.match(second.stderr, /millpond dev is already running in \./)

@@ -1,8 +1,8 @@
 /** Jobs that depend on each other. */
 
-import type { JobState } from '../generated.js'
+import type { JobState, JobStatus } from '../generated.js'
 import type { JobWait } from '../step-types.js'
-import type { JobAddress, JobStatus } from './jobs.js'
+import type { JobAddress } from './jobs.js'
 import type { NewJob, ParentFailure } from './options.js'
 
 /** A parent or a child of a job in a flow. */

@@ -1,11 +1,8 @@
 /** A stored job and its parts. */
 
-import type { AttemptOutcome, JobState, Policy } from '../generated.js'
+import type { AttemptOutcome, JobState, JobStatus, Policy } from '../generated.js'
 import type { JobWait } from '../step-types.js'
 import type { Group, ParentFailure, StoredJobOptions, TraceContext } from './options.js'
-
-/** A job's state, with what a queued one waits for: a worker, its start time, a suspension's end or its parents. */
-export type JobStatus = 'ready' | 'deferred' | 'waiting' | 'blocked' | 'active' | 'completed' | 'failed' | 'cancelled'
 
 export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions {
   id: string
@@ -14,7 +11,7 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   /** The name in its payload if a worker has declared that for its queue, or else `queue`. Absent on servers before 0.6.0. */
   task?: string
   state: JobState
-  /** Absent on servers before 0.6.0. */
+  /** The state, or for a queued job what it waits for. Absent on servers before 0.6.0. */
   status?: JobStatus
   policy: Policy
   /** `null` if the job was sent without data. */
