@@ -171,10 +171,11 @@ test('a service takes over schedules from before its name, and removes those of 
   const queue = await fixture.newQueue()
   const annotations = { service: 'billing', 'service-worker-id': 'gone' }
   await queue.schedule(OLD, { key: 'billing.close', annotations })
+  await queue.schedule(OLD, { key: 'manual', annotations: { service: 'billing' } })
   await (await start(t, { invoice: OLD, remind: OLD })).stop()
   await (await start(t, { invoice: OLD }, { service: 'billing' })).check(3)
   assert.equal((await scheduleOf('invoice')).annotations.service, 'billing')
-  assert.deepEqual([await scheduleOf('remind'), await scheduleOf(queue.name)], [undefined, undefined])
+  assert.deepEqual([await scheduleOf('remind'), (await scheduleOf(queue.name)).key], [undefined, 'manual'])
 })
 
 test("a service's name has 1 to 255 characters", async (t) => {

@@ -46,10 +46,11 @@ export class ScheduleOwner {
   }
 
   /** Returns whether the schedule belongs to this worker's service or application, which does not declare it. */
-  hasDropped({ queue, key, annotations }: Schedule): boolean {
+  hasDropped(schedule: Schedule): boolean {
+    const { queue, key, annotations } = schedule
     const task = key === queue ? this.#registry.tasks.get(queue) : undefined
     if (task?.settings.schedule) return false
-    if (SERVICE in annotations) return annotations[SERVICE] === this.#service
+    if (hasService(schedule)) return annotations[SERVICE] === this.#service
     const owners = key === queue ? annotations[TASKS]?.split(' ') : undefined
     if (!owners) return false
     return task ? this.#names.has(queue) : owners.some((name) => this.#names.has(name))
@@ -74,8 +75,9 @@ export class ScheduleOwner {
   }
 }
 
+/** An application may give its own schedules a `service` annotation, but only a worker adds the setter. */
 export function hasService({ annotations }: Schedule): boolean {
-  return SERVICE in annotations
+  return SERVICE in annotations && SERVICE_SETTER in annotations
 }
 
 /** Returns the ID of the worker that has set the schedule, if a worker of either SDK has. */
