@@ -122,13 +122,13 @@ class Leases:
         """Takes a lease whose task has ended or will not start. A lost lease has only its last report to store."""
         was_running = lease.on_lost is not None
         lease.notify_on_loss(None)
+        if lease.reporter:
+            lease.reporter.drop_steps()
         if not lease.is_open:
             if was_running:
                 self._link.spawn(self._finish_stopping(lease))
             return
         lease.begin_settlement(settlement, size)
-        if lease.reporter:
-            lease.reporter.drop_steps()
         holds = [self._store_hold(lease.job, *request) for request in hold_requests(lease.job, settlement)]
         if lease.reporter or holds:
             self._link.spawn(self._prepare_and_send(lease, holds))

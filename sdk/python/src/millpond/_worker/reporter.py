@@ -87,7 +87,8 @@ class Reporter:
         self._start_sending()
 
     def drop_steps(self) -> None:
-        """Saves their report, because the end of the lease clears them."""
+        """Saves their report and its retries, because the end of the lease clears them."""
+        self._steps = []
         self._has_unsent_steps = False
 
     def _set_steps(self, steps: list[Any]) -> None:
@@ -166,7 +167,18 @@ class Reporter:
         if "progress" in report or any(value for name, value in report.items() if name != "running_steps"):
             await self._store_without_chunks(report)
         elif "running_steps" in report:
-            await self._persist(report)
+            await self._store_steps(report)
+
+    async def _store_steps(self, report: Wire) -> None:
+        """Gives up once they have changed. A refusal loses nothing that a user has reported."""
+        body = self._fence | report | {"number": self._number}
+
+        async def send() -> None:
+            if report["running_steps"] is self._steps:
+                await self._send(body)
+
+        with suppress(MillpondError):
+            await self._link.persist(send)
 
     async def _store_without_chunks(self, report: Wire) -> None:
         if not self._refused and (refusal := await self._persist(report)):
