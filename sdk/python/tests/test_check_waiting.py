@@ -217,6 +217,20 @@ def test_a_codec_hides_the_message_of_the_applications_error(server, codec, is_b
     assert "ValueError" in problem.message and ("private" in problem.message) == (codec is None)
 
 
+def test_the_error_of_a_job_that_waits_for_a_retry_is_no_problem(app, release):
+    def order(step="pay"):
+        current_workflow().step(step, int)
+        raise OSError("the database is down")
+
+    handle = app.workflow(name="order", retry_delay=3600)(order).enqueue()
+    work(app)
+    assert handle.get().state == "retry"
+    report = app.check_waiting_jobs()
+    assert (report.checked, report.problems) == (1, [])
+    release.workflow(name="order")(lambda: order("charge"))
+    assert found(release.check_waiting_jobs()) == [("order", "departure", "pay", 1)]
+
+
 def test_stored_children_signals_and_results_are_compared(app, release):
     def declare(app, child="a", signal=int, result=int):
         @app.workflow(name="order", typed=True)

@@ -119,4 +119,6 @@ class _Replay:
             wait_for(execution.arun(), self._loop)
         else:
             execution.run(self._loop)
-        return finding_of(execution)
+        finding = finding_of(execution)
+        # A job that waits for a retry already fails under the deployed code.
+        return None if finding and finding.cause == "error" and job["state"] == "retry" else finding
