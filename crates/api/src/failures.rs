@@ -15,7 +15,8 @@ pub const EXCLUDE_COPIES: &str =
     "Leaves out the dead letters of jobs that their own queue still lists as failures. Default: false.";
 
 /// The description of `roots_only`.
-pub const ROOTS_ONLY: &str = "Leaves out the jobs whose callers have failed too, since a retry of the caller reaches them. Default: false.";
+pub const ROOTS_ONLY: &str =
+    "Leaves out the jobs that a retry of their failed callers would run again. Default: false.";
 
 /// Selects the failures to retry or delete.
 pub const SELECTION: Shape = Object(&[&filters([

@@ -6,9 +6,10 @@
 mod directory;
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use anyhow::{Context as _, ensure};
+use axum::middleware::from_fn_with_state;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use millpond_server::config::{DEFAULT_LISTEN, RawAccess, Secret};
@@ -98,7 +99,9 @@ impl Dashboard {
         let listen = |location: &str| announce(&url, location).context(CANNOT_ANNOUNCE).map(|()| listener);
         let Some(database) = &settings.database else {
             let directory = self.data_dir.unwrap_or_default();
-            let _server = Server::existing(&directory)?;
+            let server = Arc::new(Mutex::new(Server::existing(&directory)?));
+            let starting = from_fn_with_state((directory.clone(), server), directory::start_for_pages);
+            let router = |front: &Arc<Front>| router(front).layer(starting);
             return serve_directory(&settings, directory, router, listen, signals.received()).await;
         };
         let stopped =

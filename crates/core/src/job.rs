@@ -381,6 +381,7 @@ impl From<inner::JobOutcome> for JobOutcome {
             | inner::JobOutcome::Steps(_)
             | inner::JobOutcome::StepsStored(_)
             | inner::JobOutcome::StreamFull(_)
+            | inner::JobOutcome::Tasks(_)
             | inner::JobOutcome::Waiting(..)
             | inner::JobOutcome::Waits(_) => unreachable!("the embedding API has no such command"),
             inner::JobOutcome::Sent(own) => Self::Sent(own),

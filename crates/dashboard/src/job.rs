@@ -1,5 +1,6 @@
 //! Derives what every page shows of a job: one name for its state, its progress and the start of its payload.
 
+use millpond_api::job::declaration::input_text;
 use millpond_api::response::{FlowMember, Job, JobCounts, JobList, JobWait, Time, WorkerList};
 use millpond_api::words::{JobState, JobStatus, StepKind, WorkerState};
 use serde_json::{Value, json};
@@ -59,7 +60,8 @@ pub(crate) fn describe(job: &Job) -> Result<Value> {
     described["status"] = status_of(job).into();
     described["attempt"] = attempt(job).into();
     described["percent"] = json!(job.progress.as_ref().and_then(|progress| percent(progress.text())));
-    described["preview"] = Payload::of_json(job.data.text()).preview().into();
+    described["preview"] =
+        Payload::of_json(&input_text(job.data.text(), job.task.as_deref())).preview().into();
     Ok(described)
 }
 

@@ -3,50 +3,61 @@
 //! It has its own process group, which gets each signal once whether the terminal or another process has sent it.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
-use std::os::fd::OwnedFd;
+use std::io::{self, IsTerminal as _, PipeWriter, Read as _, Write as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use rustix::process::Signal;
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, getpgrp, kill_process_group, test_kill_process_group, waitid,
+};
 use tokio::process::Command;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{Instant, sleep};
 
 use crate::commands::work::groups::Groups;
 use crate::commands::work::watchdog::Watchdog;
+use crate::output::notice;
 
 /// A launcher such as `npx` passes on a Ctrl-C that has arrived here too, and a worker takes a second one as an order to abort.
 const REPEAT_WITHIN: Duration = Duration::from_millis(500);
 /// How long a worker can outlive the shell or script that started it. It is just over the SDKs' default shutdown timeout.
 const LINGER_MAX: Duration = Duration::from_secs(35);
 const POLL: Duration = Duration::from_millis(20);
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// The first signal asks a worker to stop, and the second to abort.
+const KILL_AT_SIGNAL: u32 = 3;
 
 /// The signals that stop the command.
 pub(super) struct Signals {
+    hangup: unix::Signal,
     interrupt: unix::Signal,
     terminate: unix::Signal,
+    count: u32,
     last_at: Option<Instant>,
 }
 
 impl Signals {
     pub(super) fn install() -> io::Result<Self> {
+        let hangup = unix::signal(SignalKind::hangup())?;
         let interrupt = unix::signal(SignalKind::interrupt())?;
         let terminate = unix::signal(SignalKind::terminate())?;
-        Ok(Self { interrupt, terminate, last_at: None })
+        Ok(Self { hangup, interrupt, terminate, count: 0, last_at: None })
     }
 
+    /// Returns the next signal for the command.
     async fn next(&mut self) -> Signal {
         loop {
             let signal = tokio::select! {
+                _ = self.hangup.recv() => Signal::TERM,
                 _ = self.interrupt.recv() => Signal::INT,
                 _ = self.terminate.recv() => Signal::TERM,
             };
             if self.last_at.is_none_or(|at| at.elapsed() >= REPEAT_WITHIN) {
                 self.last_at = Some(Instant::now());
-                return signal;
+                self.count += 1;
+                return if self.count < KILL_AT_SIGNAL { signal } else { Signal::KILL };
             }
         }
     }
@@ -56,39 +67,83 @@ impl Signals {
 pub(super) async fn run(words: &[OsString], mut signals: Signals) -> anyhow::Result<ExitCode> {
     let (program, arguments) = words.split_first().context("there is no command")?;
     let _watchdog = Watchdog::start().context("cannot start the watchdog")?;
-    let child = Command::new(program).args(arguments).stdin(input()?).process_group(0).spawn();
+    // Outside the terminal's foreground group, a read from the terminal itself would stop it.
+    let (reader, writer) = io::stdin().is_terminal().then(io::pipe).transpose()?.unzip();
+    let input = reader.map_or_else(Stdio::inherit, Stdio::from);
+    let child = Command::new(program).args(arguments).stdin(input).process_group(0).spawn();
     let mut child = child.with_context(|| format!("cannot run {}", program.display()))?;
     let mut groups = Groups::of(&child);
+    let own =
+        child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)).context("it has no process ID")?;
+    if let Some(writer) = writer {
+        std::thread::Builder::new().spawn(move || pass_input(writer))?;
+    }
     let status = loop {
         tokio::select! {
             status = child.wait() => break status?,
-            signal = signals.next() => groups.signal_own(signal),
+            signal = signals.next() => {
+                groups.find_descendants();
+                send(own, signal);
+            }
+            () = sleep(CHECK_EVERY) => {
+                groups.find_descendants();
+                explain_if_stopped(own);
+            }
         }
     };
-    if signals.last_at.is_none() {
-        groups.signal_own(Signal::TERM);
+    if signals.count == 0 {
+        send(own, Signal::TERM);
     }
-    let emptied = async {
-        while groups.have_processes() {
-            sleep(POLL).await;
-        }
-    };
     // Dropping the groups kills whatever is left.
-    tokio::select! {
-        () = emptied => {}
-        () = sleep(LINGER_MAX) => {}
-        _ = signals.next() => {}
+    if signals.count < KILL_AT_SIGNAL {
+        tokio::select! {
+            () = stop_the_rest(own, &mut groups) => {}
+            () = sleep(LINGER_MAX) => {}
+            _ = signals.next() => {}
+        }
     }
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
 }
 
-/// Returns the command's stdin. Outside the terminal's foreground group, a read from the terminal itself would stop it.
-fn input() -> io::Result<Stdio> {
-    if !io::stdin().is_terminal() {
-        return Ok(Stdio::inherit());
+/// Signals only the command's own group, as a terminal does. It may be empty already.
+fn send(group: Pid, signal: Signal) {
+    let _ = kill_process_group(group, signal);
+    let _ = kill_process_group(group, Signal::CONT);
+}
+
+/// Waits for the command's own group, which may be stopping the other groups itself, and then stops those.
+async fn stop_the_rest(own: Pid, groups: &mut Groups) {
+    while test_kill_process_group(own).is_ok() {
+        sleep(POLL).await;
     }
-    let (reader, mut writer) = io::pipe()?;
-    std::thread::Builder::new().spawn(move || io::copy(&mut io::stdin(), &mut writer))?;
-    Ok(OwnedFd::from(reader).into())
+    groups.signal(Signal::TERM);
+    while groups.have_processes() {
+        sleep(POLL).await;
+    }
+}
+
+fn explain_if_stopped(command: Pid) {
+    let stopped = waitid(WaitId::Pid(command), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG).ok().flatten();
+    let signal = stopped.and_then(|status| status.stopping_signal());
+    if [Signal::TTIN, Signal::TTOU].iter().any(|own| Some(own.as_raw()) == signal) {
+        notice(
+            "the command has stopped to prompt on the terminal: press Ctrl-C, and put what prompts before `millpond dev`",
+        );
+    }
+}
+
+/// Copies what the user types to the command. It reads only in the foreground, because the terminal would stop this process.
+fn pass_input(mut command: PipeWriter) -> io::Result<()> {
+    let mut buffer = [0; 1024];
+    loop {
+        if rustix::termios::tcgetpgrp(io::stdin())? != getpgrp() {
+            std::thread::sleep(CHECK_EVERY);
+            continue;
+        }
+        match io::stdin().read(&mut buffer)? {
+            0 => return Ok(()),
+            count => command.write_all(&buffer[..count])?,
+        }
+    }
 }

@@ -105,10 +105,10 @@ fn dev_shares_one_store_and_ends_with_its_command() {
 fn dev_leaves_no_process_behind() {
     // The first shell exits at once, and leaves a worker that needs the server while it stops.
     let worker = format!(
-        "trap '{} job-queue create last --data-dir data; exit' TERM; echo begun; sleep 120 & wait",
+        "trap '{} job-queue create last --data-dir data; exit' TERM; setsid sleep 120 & echo begun; sleep 120 & wait",
         binary()
     );
-    for (signal, is_graceful) in [(libc::SIGTERM, true), (libc::SIGKILL, false)] {
+    for (signal, is_graceful) in [(libc::SIGTERM, true), (libc::SIGHUP, true), (libc::SIGKILL, false)] {
         let directory = tempfile::tempdir().expect("a directory");
         let arguments = ["dev", "--listen", "127.0.0.1:0", "--", "sh", "-c", "sh -c \"$0\" & wait", &worker];
         let mut dev = within(directory.path(), &arguments).stdout(Stdio::piped()).spawn().expect("it runs");

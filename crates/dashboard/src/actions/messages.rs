@@ -27,7 +27,7 @@ const ON_FAILURES: Action = Action {
         Field::filter("error_id", ""),
         END_TIME,
         Field::given("exclude_copies", "").of(Kind::Flag),
-        Field::given("roots_only", "").of(Kind::Flag),
+        Field::filter("roots_only", "").of(Kind::Json),
     ],
     kinds: &["queue", "group"],
     affects: Affects::Failures,

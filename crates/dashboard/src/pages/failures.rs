@@ -45,7 +45,9 @@ pub(super) async fn of_environment(visit: &Visit) -> Result<Value> {
 /// Returns the failures of a queue or group. A failed job is listed in its own queue, so its dead letter is left out.
 /// A tree of failed calls is listed once, as its root.
 async fn section(visit: &Visit, path: &str) -> Result<Option<Value>> {
-    let request = format!("{path}/failures?limit={EXAMINED_MAX}&exclude_copies=true&roots_only=true");
+    // An owner before 0.6.0 lists no tasks, and would refuse the parameter.
+    let roots_only = if visit.uses("tasks") { "&roots_only=true" } else { "" };
+    let request = format!("{path}/failures?limit={EXAMINED_MAX}&exclude_copies=true{roots_only}");
     let failures = optional(visit.api.get(&request).await)?;
     let failures =
         failures.filter(|failures| !items(&failures["groups"]).is_empty() || failures["complete"] == false);

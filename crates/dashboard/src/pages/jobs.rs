@@ -43,14 +43,19 @@ pub(super) async fn load(visit: &Visit, queue: &str, batch: Option<Uuid>) -> Res
     data["matching"] = json!({
         "queue": (!queue.is_empty()).then_some(queue),
         "batch_id": batch,
-        "task": given("task"),
-        "exclude_children": given("hide_children").map(|_| true),
         "group_id": Some(visit.query.get("group")).filter(|group| !group.is_empty()),
         "singleton_key": given("key").map(|_| visit.query.get("key")),
         "text": given("search"),
         after: from.map(time::render),
         before: until.map(time::render),
     });
+    // An owner before 0.6.0 would refuse these even as nulls.
+    if let Some(task) = given("task") {
+        data["matching"]["task"] = task.into();
+    }
+    if given("hide_children").is_some() {
+        data["matching"]["exclude_children"] = true.into();
+    }
     let mut body = data["matching"].clone();
     let (states, waiting_for) = given("state").map(job_filter).unwrap_or_default();
     body["states"] = states;

@@ -77,7 +77,7 @@ pub struct Trail {
     pub failed_at: Option<Timestamp>,
     /// Whether it is the waiting dead letter of a job that is still stored as failed.
     pub is_copy: bool,
-    /// Whether it is a failed job whose caller has failed too, and can be retried.
+    /// Whether it is a failed job whose caller has failed too, and would run it again in a retry.
     pub has_failed_caller: bool,
     /// The job that replaces it, if it is a failed job whose dead letter was redriven.
     pub redriven_as: Option<Box<Successor>>,

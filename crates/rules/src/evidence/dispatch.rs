@@ -168,9 +168,11 @@ impl Transaction<'_> {
         };
         let queue = core.job_queue(&caller.queue).ok().filter(|queue| core.reaches(queue.queue));
         let Some(queue) = queue else { return Ok(false) };
-        let caller = self.load_id(queue, caller.id)?;
-        Ok(caller
-            .is_some_and(|caller| caller.state() == JobState::Failed && caller.row.redriven_as().is_none()))
+        let can_be_retried = |job: &Job| job.state() == JobState::Failed && job.row.redriven_as().is_none();
+        match self.load_id(queue, caller.id)?.filter(can_be_retried) {
+            Some(failed) => self.retry_reopens(&failed, caller.call),
+            None => Ok(false),
+        }
     }
 
     fn trail_with_blocker(&mut self, row: &DeliveryRow) -> RuleResult<Trail> {

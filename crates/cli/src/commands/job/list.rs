@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
+use millpond_api::job::declaration::input_text;
 use millpond_client::Error;
 use millpond_client::jobs::{Job, JobOrder, JobQuery, JobState, Jobs, StepKind};
 use millpond_rules::evidence::error_summary;
@@ -253,6 +254,6 @@ fn detail(job: &Job) -> String {
         (JobState::Failed | JobState::Retry, Some(output)) => {
             abbreviated_to(&error_summary(output.get()), DETAIL_CHARS_MAX)
         }
-        _ => abbreviated_to(job.data.get(), DETAIL_CHARS_MAX),
+        _ => abbreviated_to(&input_text(job.data.get(), job.task.as_deref()), DETAIL_CHARS_MAX),
     }
 }

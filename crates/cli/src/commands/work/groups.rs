@@ -34,22 +34,20 @@ impl Groups {
         self.0.push(group);
     }
 
-    pub(super) fn signal(&mut self, signal: Signal) {
+    /// Adds the groups that descendants have started. This precedes a signal, because a process loses its children when it exits.
+    pub(crate) fn find_descendants(&mut self) {
         self.forget_empty();
-        // The search comes first, because a process loses its children when it exits.
         for group in self.started_by_descendants() {
             self.add(group);
         }
+    }
+
+    pub(crate) fn signal(&mut self, signal: Signal) {
+        self.find_descendants();
         for group in &self.0 {
             // The group may already be empty.
             let _ = kill_process_group(*group, signal);
         }
-    }
-
-    /// Signals only the command's own group, as a terminal does.
-    pub(crate) fn signal_own(&mut self, signal: Signal) {
-        self.forget_empty();
-        let _ = self.0.first().map(|group| kill_process_group(*group, signal));
     }
 
     pub(crate) fn have_processes(&mut self) -> bool {

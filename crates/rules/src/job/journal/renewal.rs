@@ -5,6 +5,7 @@
 
 use super::{StepKind, StepRow, StepState, StepView};
 use crate::apply::RuleResult;
+use crate::id::Sequence;
 use crate::job::transaction::{Job, Transaction};
 use crate::outcome::Rejection;
 use crate::planted;
@@ -72,6 +73,14 @@ impl Transaction<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a plain retry of a failed job would run the unsuccessful children of one of its calls again.
+    pub(crate) fn retry_reopens(&mut self, job: &Job, call: Sequence) -> RuleResult<bool> {
+        Ok(self.steps_of(job)?.iter().map(|step| &step.row).any(|row| {
+            row.call.as_ref().is_some_and(|own| own.id == call && !own.detached)
+                && (row.superseded || row.order == Some(0))
+        }))
     }
 
     /// Makes a job that has just been retried repeat its unsuccessful steps with these names. Whatever a workflow stored

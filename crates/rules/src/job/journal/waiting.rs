@@ -90,11 +90,11 @@ fn first_character(text: &str) -> &str {
     text.split_inclusive(|_| true).next().unwrap_or_default()
 }
 
-/// Returns up to `most` items, one from each list in turn.
-fn interleave<T: Clone>(lists: &[Vec<T>], most: usize) -> Vec<T> {
+/// Returns all items, one from each list in turn.
+fn interleave<T: Clone>(lists: &[Vec<T>]) -> Vec<T> {
     let longest = lists.iter().map(Vec::len).max().unwrap_or_default();
     let in_turns = (0..longest).flat_map(|turn| lists.iter().filter_map(move |list| list.get(turn)));
-    in_turns.take(most).cloned().collect()
+    in_turns.cloned().collect()
 }
 
 /// Gives each version one job in turn, until the sample is full.
@@ -150,10 +150,10 @@ impl Transaction<'_> {
         let all = self.branches(&prefix, first_field, usize::MAX)?;
         let chosen = spread(&all, share);
         let turns = share + 1 - chosen.len();
-        let groups = self
-            .each(&chosen, |transaction, position| transaction.groups_within(prefix.with(position), turns))?;
-        let ranges = interleave(&groups, share).into_iter().map(|group| group.clone()..group.end());
-        let found = self.take_in_turns(ranges.collect(), share)?;
+        let groups = self.each(&chosen, |transaction, position| {
+            transaction.groups_within(&prefix.with(position), turns)
+        })?;
+        let found = self.take_in_turns(interleave(&groups), share)?;
         let jobs = self.each(found, |transaction, job| {
             let job = transaction.delivery(job.delivery)?.and_then(|row| transaction.job_of(row));
             Ok(job.map(|job| (job.row.id, job.awaited_name().map(Box::from))))
@@ -187,23 +187,30 @@ impl Transaction<'_> {
         Ok(branches)
     }
 
-    /// Divides the jobs whose awaited steps begin with a prefix, and returns the prefixes of the groups in the order of their
-    /// turns. Too many names share the turns by their next character, so that a rare name is not lost among those with IDs.
-    fn groups_within(&mut self, prefix: JobKey, turns: usize) -> RuleResult<Vec<JobKey>> {
+    /// Divides all the jobs whose awaited steps begin with a prefix, and returns the groups in the order of their turns. Too
+    /// many names share the turns by their next character, so that a rare name is not lost among those with IDs.
+    fn groups_within(&mut self, prefix: &JobKey, turns: usize) -> RuleResult<Vec<Range<JobKey>>> {
+        let group = |rest: &str| prefix.with(rest)..prefix.with(rest).end();
         if turns <= 1 {
-            return Ok(vec![prefix]);
+            return Ok(vec![group("")]);
         }
-        let names = self.branches(&prefix, first_field, NAMES_MAX + 1)?;
+        let names = self.branches(prefix, first_field, NAMES_MAX + 1)?;
         if names.len() <= NAMES_MAX {
-            return Ok(names.iter().map(|name| prefix.with(name)).collect());
+            return Ok(names.iter().map(|name| group(name)).collect());
         }
-        let characters = self.branches(&prefix, first_character, turns)?;
-        let groups = self.each(&characters, |transaction, character| {
+        let characters = self.branches(prefix, first_character, turns)?;
+        let mut groups = self.each(&characters, |transaction, character| {
             let is_whole_name = character.ends_with(JobKey::SEPARATOR);
             let own_turns = if is_whole_name { 1 } else { turns / characters.len() };
-            transaction.groups_within(prefix.with(character), own_turns)
+            transaction.groups_within(&prefix.with(character), own_turns)
         })?;
-        Ok(interleave(&groups, turns))
+        // Each character then has one group, and the last also takes those for which there is no turn.
+        if characters.len() == turns
+            && let Some(last) = groups.iter_mut().flatten().last()
+        {
+            last.end = prefix.end();
+        }
+        Ok(interleave(&groups))
     }
 
     /// Takes the first remaining job of each group in turn. A group excludes its start.

@@ -3,7 +3,6 @@
 use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
 
-use super::calls::children;
 use super::steps::{approval, fenced, pick};
 use super::streams::Viewer;
 use super::{Jobs, assert_refused, field};
@@ -127,21 +126,27 @@ async fn a_job_has_the_same_status_in_a_search_and_in_its_events() {
 }
 
 #[tokio::test]
-async fn a_tree_of_failed_calls_can_be_listed_as_its_root() {
-    let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
-    jobs.create("parts", json!({ "retry_limit": 0 })).await;
-    let root = jobs.started_job().await;
-    let mut child = children(1);
-    child["jobs"][0]["queue"] = "parts".into();
-    jobs.await_call(&root, child).await;
-    assert_eq!(jobs.found(json!({ "exclude_children": true })).await, json!([root["id"]]));
-    let part = jobs.take("parts").await;
-    jobs.call_on("parts", "fail", json!({ "jobs": [fenced(&part, json!({}))] })).await.ok();
-    let groups =
-        async || jobs.server.get("/v1/queues/parts/failures?roots_only=true").await.ok()["groups"].take();
-    assert_eq!(field(&groups().await, "count"), json!([1]), "its caller may yet handle it");
-    jobs.end_run("fail", &jobs.next_job().await, json!({})).await;
-    assert_eq!(groups().await, json!([]));
+async fn a_failed_child_is_left_to_its_failed_caller_only_if_a_retry_of_that_reaches_it() {
+    for (is_handled, listed) in [(false, json!([])), (true, json!([1]))] {
+        let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+        jobs.create("parts", json!({ "retry_limit": 0 })).await;
+        let root = jobs.started_job().await;
+        jobs.await_call(&root, json!({ "jobs": [{ "queue": "parts" }] })).await;
+        assert_eq!(jobs.found(json!({ "exclude_children": true })).await, json!([root["id"]]));
+        let part = jobs.take("parts").await;
+        jobs.call_on("parts", "fail", json!({ "jobs": [fenced(&part, json!({}))] })).await.ok();
+        let counts = async || {
+            field(&jobs.server.get("/v1/queues/parts/failures?roots_only=true").await.ok()["groups"], "count")
+        };
+        assert_eq!(counts().await, json!([1]), "its caller may yet handle it");
+        let resumed = jobs.next_job().await;
+        if is_handled {
+            jobs.store_step(&resumed, json!({ "kind": "call", "name": "parts", "number": 0, "order": 1 }))
+                .await;
+        }
+        jobs.end_run("fail", &resumed, json!({})).await;
+        assert_eq!(counts().await, listed);
+    }
 }
 
 #[tokio::test]

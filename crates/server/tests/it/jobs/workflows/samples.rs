@@ -67,6 +67,22 @@ async fn names_that_contain_an_id_neither_shrink_the_sample_nor_hide_another_ste
 }
 
 #[tokio::test]
+async fn a_sample_is_full_however_its_names_divide() {
+    let jobs = Jobs::with(json!({})).await;
+    for name in ('a'..='t')
+        .map(|letter| format!("approve-{letter}"))
+        .chain(["again", "audit", "pay"].map(String::from))
+    {
+        jobs.waiting_job(1, 0, &name).await;
+    }
+    for size in [2, 3, 7, 20, 22, 23, 24, 60, 1_000] {
+        let sampled = field(&jobs.sample(json!({ "size": size })).await["jobs"], "id");
+        let distinct: BTreeSet<_> = sampled.as_array().expect("a list").iter().map(Value::as_str).collect();
+        assert_eq!(distinct.len(), size.min(23), "of {size}");
+    }
+}
+
+#[tokio::test]
 async fn only_the_queued_jobs_of_workflows_in_the_named_queues_are_sampled() {
     let jobs = Jobs::with(json!({})).await;
     jobs.create("other", json!({})).await;
