@@ -1,6 +1,7 @@
 """`@app.task`, `@app.workflow` and `app.stub`, and the older forms that they replace."""
 
 from datetime import date, timedelta
+from enum import Enum
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -186,6 +187,30 @@ def test_a_stub_calls_the_task_of_another_service(local, drain):
     pytest.raises(MillpondError, typed, date.min).match("is a stub")
     pytest.raises(MillpondError, shop.periodic(1, args=[date.min]), typed).match("not a stub")
     pytest.raises(MillpondError, shop.stub, "x", fair=True).match("fair is not an option")
+
+
+@pytest.mark.parametrize("form", ["task", "workflow", "stub"])
+def test_a_queue_argument_is_validated_and_an_enum_gives_its_value(local, form):
+    def declare(queue):
+        if form == "stub":
+            return local.stub("send", queue=queue)
+        return getattr(local, form)(name="send", queue=queue)(lambda: None)
+
+    for queue in (None, 5):
+        assert pytest.raises(MillpondError, declare, queue).value.field == "queue"
+    queues = Enum("Queues", {"EMAILS": "emails"}, type=str)
+    assert declare(queues.EMAILS).enqueue().get().queue == "emails"
+
+
+@pytest.mark.parametrize("portable", [False, True])
+def test_a_stub_refuses_the_options_that_only_a_worker_applies(portable):
+    app = Millpond()
+    rules = dict.fromkeys(["retry_on", "no_retry_on", "outage_on", "errors"], ValueError) | {"log_failures": False}
+    for option, value in (rules | {"concurrency": 1, "group_limit": 1, "batch_size": 2}).items():
+        error = pytest.raises(MillpondError, app.stub, "remote", portable=portable, **{option: value})
+        assert error.value.field == option and error.match("set it on the task in the service that runs it")
+    app.stub("remote", portable=portable, typed=False, signals={"go": None}, cost=lambda: 1, default_cost=2)
+    app.queue_task("older", input=None, **rules)
 
 
 def test_a_unit_test_replaces_the_call_of_a_stub():

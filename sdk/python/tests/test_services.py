@@ -106,6 +106,14 @@ def test_a_new_service_takes_over_or_removes_its_unnamed_schedules(fleet):
     assert fleet.after_checks(new) == {"kept": {"service": "shop", "service-worker-id": "new"}}
 
 
+def test_a_worker_without_a_service_takes_its_schedule_back_from_a_departed_service(fleet):
+    old = fleet.start("old", "report")
+    fleet.start("canary", "report", service="shop")
+    assert fleet.after_checks(old)["report"]["service-worker-id"] == "canary"
+    del fleet.connected["canary"]
+    assert fleet.after_checks(old) == {"report": {"python-worker-queues": "report", "python-worker-id": "old"}}
+
+
 @pytest.mark.parametrize("service", [None, "billing"])
 def test_an_orphan_is_named_once(app, fleet, service, caplog):
     fleet.start("old", "before", "worked", service=service)

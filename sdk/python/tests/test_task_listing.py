@@ -35,6 +35,25 @@ def test_every_task_is_listed_and_runs_from_the_cli(tasks, server, worker):
         assert (jobs[-1].task, jobs[-1].output) == (name, output)
 
 
+def test_a_handler_is_listed_only_as_the_task_of_a_queue_that_it_declares(tasks, server, worker):
+    extend_tasks("""
+        for prefix in ("declared", "bare"):
+            app.handler(f"{prefix}-one")(lambda job: [job.data])
+            app.batch_handler(f"{prefix}-batch", batch_size=5)(lambda jobs: [[job.data] for job in jobs])
+        app.declare_queue("declared-one")
+        app.declare_queue("declared-batch", retry_limit=7)
+    """)
+    worker()
+    eventually(tasks.app.workers)
+    listed = request(f"{server.url}/v1/tasks")["tasks"]
+    names = [each["name"] for each in listed if each["queue"].startswith(("declared-", "bare-"))]
+    assert names == ["declared-batch", "declared-one"]
+    for name in names:
+        command = [BINARY, "task", "run", name, '{"a": 1}', "--wait", "--url", server.url]
+        subprocess.run(command, check=True, timeout=WAIT)
+        assert [job.output for job in tasks.app.job_queue(name).find_jobs(task=name)] == [[{"a": 1}]]
+
+
 def test_jobs_and_events_have_a_task_and_a_status(local, drain):
     child = local.task(name="child")(lambda: 1)
     parent = local.task(name="parent")(lambda: current_job().call("part", child.prepare()))

@@ -55,7 +55,15 @@ from ._records import (
 )
 from ._send import PreparedJob, Sender
 from ._task import Task
-from ._tasks.declare import DEFAULT_QUEUE, SharedStubOptions, declare_stub, schedule_task, task_decorator
+from ._tasks.declare import (
+    DEFAULT_QUEUE,
+    PortableStubOptions,
+    SharedStubOptions,
+    declare_stub,
+    refuse_worker_options,
+    schedule_task,
+    task_decorator,
+)
 from ._tasks.decorators import BatchSize, FailureTask, Portable, QueueTaskDecorator, TaskDecorator
 from ._tasks.inline import run_inline
 from ._tasks.registry import Registry
@@ -304,7 +312,14 @@ class Millpond:
     ) -> Task[..., Any, NoReturn]: ...
     @overload
     def stub(
-        self, name: str, /, *, portable: Literal[True], input: type[T], result: type[R], **options: Unpack[StubOptions]
+        self,
+        name: str,
+        /,
+        *,
+        portable: Literal[True],
+        input: type[T],
+        result: type[R],
+        **options: Unpack[PortableStubOptions],
     ) -> QueueTask[[T], R, NoReturn]: ...
     @overload
     def stub(
@@ -315,11 +330,18 @@ class Millpond:
         portable: Literal[True],
         input: type[T],
         result: object = ...,
-        **options: Unpack[StubOptions],
+        **options: Unpack[PortableStubOptions],
     ) -> QueueTask[[T], Any, NoReturn]: ...
     @overload
     def stub(
-        self, name: str, /, *, portable: Literal[True], input: None, result: type[R], **options: Unpack[StubOptions]
+        self,
+        name: str,
+        /,
+        *,
+        portable: Literal[True],
+        input: None,
+        result: type[R],
+        **options: Unpack[PortableStubOptions],
     ) -> QueueTask[[], R, NoReturn]: ...
     @overload
     def stub(
@@ -330,7 +352,7 @@ class Millpond:
         portable: Literal[True],
         input: None,
         result: object = ...,
-        **options: Unpack[StubOptions],
+        **options: Unpack[PortableStubOptions],
     ) -> QueueTask[[], Any, NoReturn]: ...
     @overload
     def stub(
@@ -341,7 +363,7 @@ class Millpond:
         portable: Literal[True],
         input: object = ...,
         result: type[R],
-        **options: Unpack[StubOptions],
+        **options: Unpack[PortableStubOptions],
     ) -> QueueTask[..., R, NoReturn]: ...
     @overload
     def stub(
@@ -352,7 +374,7 @@ class Millpond:
         portable: Literal[True],
         input: object = ...,
         result: object = ...,
-        **options: Unpack[StubOptions],
+        **options: Unpack[PortableStubOptions],
     ) -> QueueTask[..., Any, NoReturn]: ...
     def stub(
         self,
@@ -371,6 +393,7 @@ class Millpond:
         them, any JSON passes. A worker neither runs nor declares a stub. Its options apply to its sends, and those of a
         portable stub also to a queue that they create.
         """
+        refuse_worker_options(options)
         return declare_stub(self._registry, name, queue, portable, input, result, options)
 
     @overload
@@ -418,7 +441,8 @@ class Millpond:
     ) -> Any:
         """The older form of `task(portable=True)`, and with `input` or `result` that of `stub(portable=True)`."""
         if input is not ABSENT or result is not ABSENT:
-            return self.stub(name, portable=True, input=None if input is ABSENT else input, result=result, **options)
+            input = None if input is ABSENT else input
+            return declare_stub(self._registry, name, DEFAULT_QUEUE, True, input, result, options)
         if callable(name):
             return self.task(portable=True, **options)(name)
         return Decorator(self.task(name=name, portable=True, **options))

@@ -17,9 +17,26 @@ ExceptionTypes: TypeAlias = type[BaseException] | Sequence[type[BaseException]]
 _OUTPUT_BYTES_MAX = 1 << 20
 
 
-class TaskOptions(SendOptions, total=False):
+class SenderOptions(SendOptions, total=False):
+    """The options of a task that also apply to its stubs."""
+
     typed: bool
     """Converts the arguments and the result by their annotations. Default: the application's setting."""
+    signals: Mapping[str, object]
+    """The only signals of the task, each with the type of its data, or None for any JSON. Default: any signal."""
+    cost: Callable[..., float]
+    """Returns a job's cost from the task's arguments. Default: `default_cost`.
+
+    The sender calls it before middleware, and rounds up. In `using`, `send` and `declare_queue`, `cost` is an integer.
+    """
+    default_cost: int
+    """The cost of a job that is sent without one, as by name. Default: the queue's, or 1.
+
+    Like `cost`, it needs a limit, except on a stub.
+    """
+
+
+class TaskOptions(SenderOptions, total=False):
     retry_on: ExceptionTypes
     """Retries only these exceptions. Default: all.
 
@@ -37,20 +54,8 @@ class TaskOptions(SendOptions, total=False):
 
     In a workflow, an error whose class cannot be found by its name, as with boto3, arrives as its nearest base here.
     """
-    signals: Mapping[str, object]
-    """The only signals of the task, each with the type of its data, or None for any JSON. Default: any signal."""
     log_failures: bool
     """Whether the exception of each failed attempt is logged. Default: true."""
-    cost: Callable[..., float]
-    """Returns a job's cost from the task's arguments. Default: `default_cost`.
-
-    The sender calls it before middleware, and rounds up. In `using`, `send` and `declare_queue`, `cost` is an integer.
-    """
-    default_cost: int
-    """The cost of a job that is sent without one, as by name. Default: the queue's, or 1.
-
-    Like `cost`, it needs a limit, except on a stub.
-    """
 
 
 class TaskQueueSettings(QueueSettings, total=False):

@@ -4,11 +4,12 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from .._errors import invalid_field
-from .._options import schedule_fields, to_wire
+from .._options import JobQueueSettings, schedule_fields, to_wire
 from .._queue_task import ABSENT, PortableOptions, QueueTask, QueueTaskOptions, StubOptions, stub_function
 from .._records import Wire
 from .._task import Task
-from .._task_rules import SharedQueueTaskOptions, TaskOptions, take_rule_options
+from .._task_rules import SenderOptions, SharedQueueTaskOptions, TaskOptions, take_rule_options
+from .._wire.names import check_name
 from .._wire.typed import require_pydantic
 from .registry import Registry
 
@@ -16,10 +17,23 @@ AnyTask: TypeAlias = Task[..., Any, Any]
 Register: TypeAlias = Callable[[Callable[..., Any]], AnyTask]
 
 
-class SharedStubOptions(TaskOptions, total=False):
+class SharedStubOptions(SenderOptions, total=False):
     """The options of a stub that is not portable."""
 
     on_failure: AnyTask | str | None
+
+
+class PortableStubOptions(SenderOptions, JobQueueSettings, total=False):
+    """The options of a portable stub's jobs, and of a queue that it creates."""
+
+    on_failure: QueueTask[..., Any, Any] | str | None
+
+
+_WORKER_OPTIONS = (
+    TaskOptions.__annotations__.keys() - SenderOptions.__annotations__.keys()
+    # `to_wire` has a better hint for `timeout`.
+    | {*PortableOptions.__annotations__, "group_limit", "batch_size"} - {"timeout"}
+)
 
 
 class _Unstated(str):
@@ -45,7 +59,7 @@ def task_decorator(
     if is_portable:
         add = _portable_decorator(registry, name, options, workflow)
     else:
-        add = _shared_decorator(registry, name, str(queue), options, {"typed": typed} | workflow)
+        add = _shared_decorator(registry, name, _plain(queue), options, {"typed": typed} | workflow)
 
     def register(function: Callable[..., Any]) -> AnyTask:
         task = add(function)
@@ -55,6 +69,12 @@ def task_decorator(
         return task
 
     return register
+
+
+def refuse_worker_options(options: Wire) -> None:
+    for option in filter(_WORKER_OPTIONS.__contains__, options):
+        expected = "none on a stub, because only a worker applies it: set it on the task in the service that runs it"
+        raise invalid_field(option, options[option], expected)
 
 
 def declare_stub(
@@ -72,8 +92,9 @@ def declare_stub(
     if has_types and "typed" not in options:
         require_pydantic(usage=f"the stub {name} with types")
     rules = {"typed": has_types} | take_rule_options(options)
-    failure = registry.failure_fields(str(queue), options.pop("on_failure", None))
-    stub: AnyTask = Task(registry.client, function, name, str(queue), to_wire(options, TaskOptions) | failure, rules)
+    queue = _plain(queue)
+    failure = registry.failure_fields(queue, options.pop("on_failure", None))
+    stub: AnyTask = Task(registry.client, function, name, queue, to_wire(options, TaskOptions) | failure, rules)
     stub._is_stub = True
     registry.add_stub(stub)
     return stub
@@ -85,6 +106,11 @@ def schedule_task(
     if task._is_stub and task.queue not in registry.queue_tasks:
         raise invalid_field("the periodic task", task.name, "a task with a function, not a stub")
     registry.add_schedule(task.prepare(*args, **kwargs or {}), fields)
+
+
+def _plain(queue: str) -> str:
+    """Returns the text of a `str` subclass. `str()` would turn None or an enum member into another valid name."""
+    return str.__str__(check_name("queue", queue))
 
 
 def _check_portable(portable: object, queue: str) -> None:

@@ -44,7 +44,9 @@ class ScheduleOwner:
 
     def may_take_over(self, schedule: Wire) -> bool:
         """Returns whether the worker sets a schedule that it declares again, once the setter has gone."""
-        return setter_of(schedule) is not None if self.service else has_queues(schedule)
+        if self.service:
+            return setter_of(schedule) is not None
+        return has_queues(schedule) or has_service(schedule)
 
 
 def has_service(schedule: Wire) -> bool:
