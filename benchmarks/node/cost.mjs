@@ -24,6 +24,13 @@ const jobs = {
   }
 }
 
+/** Jobs that name their task in a shared queue, as Python's do. */
+const tasks = {
+  create: (post) => post('/jobs:declare', { mode: 'apply', queues: [{ queue: 'bench', tasks: { 'shop.mail': {} } }] }),
+  send: (post, size) => post('/jobQueues/bench:send', { jobs: list(size, () => ({ data: { task: 'shop.mail', ...data } })) }),
+  work: jobs.work
+}
+
 const messages = {
   create: (post) => post('/queues', {}, { queue_id: 'bench' }),
   send: (post, size) => post('/queues/bench:send', { events: list(size, () => event) }),
@@ -81,6 +88,7 @@ async function tableBytes(url, hasDeadTuples) {
 const workloads = [
   ['Job lifecycle, 100 per call (CPU µs)', lifecycle(jobs, 100, 4, COUNT)],
   ['Job lifecycle, one per call, 32 callers (CPU µs)', lifecycle(jobs, 1, 32, COUNT / 10)],
+  ['Task lifecycle, 100 per call (CPU µs)', lifecycle(tasks, 100, 4, COUNT)],
   ['Message lifecycle, 100 per call (CPU µs)', lifecycle(messages, 100, 4, COUNT)],
   ['Waiting job (bytes)', stored(false)],
   ['Completed job (bytes)', stored(true)]

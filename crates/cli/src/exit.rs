@@ -177,7 +177,7 @@ fn advice(error: &Error) -> Option<String> {
             Some("check that --server or MILLPOND_URL is the address of a Millpond server".to_owned())
         }
         Error::Unreachable { url, .. } => Some(format!(
-            "start a server with `millpond serve`, or select another with --server URL or MILLPOND_URL{}",
+            "start a server with `millpond serve` or `millpond dev -- COMMAND`, or select another with --server URL or MILLPOND_URL{}",
             attached_advice(url).unwrap_or_default()
         )),
         _ => None,

@@ -115,14 +115,16 @@ def test_a_worker_without_a_service_takes_its_schedule_back_from_a_departed_serv
 
 
 @pytest.mark.parametrize("service", [None, "billing"])
-def test_an_orphan_is_named_once(app, fleet, service, caplog):
+def test_an_orphan_is_named_once_unless_a_service_owns_it(app, fleet, service, caplog):
     fleet.start("old", "before", "worked", service=service)
     fleet.connected = {"consumer": ["worked"]}
     app.job_queue("manual").schedule(YEARLY, app.job_queue("manual").prepare())
     new = fleet.start("new", "after")
     assert len(fleet.after_checks(new, count=8)) == 4
-    [warning] = caplog.messages
-    assert "millpond schedule remove before --key before" in warning and "--service" in warning
+    advised = [
+        "millpond schedule remove before --key before" in each and "--service" in each for each in caplog.messages
+    ]
+    assert advised == ([] if service else [True])
 
 
 def test_the_flag_names_the_service(tasks, worker):

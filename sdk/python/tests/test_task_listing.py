@@ -35,7 +35,7 @@ def test_every_task_is_listed_and_runs_from_the_cli(tasks, server, worker):
         assert (jobs[-1].task, jobs[-1].output) == (name, output)
 
 
-def test_a_handler_is_listed_only_as_the_task_of_a_queue_that_it_declares(tasks, server, worker):
+def test_a_handler_is_listed_under_the_name_of_its_queue(tasks, server, worker):
     extend_tasks("""
         for prefix in ("declared", "bare"):
             app.handler(f"{prefix}-one")(lambda job: [job.data])
@@ -47,7 +47,7 @@ def test_a_handler_is_listed_only_as_the_task_of_a_queue_that_it_declares(tasks,
     eventually(tasks.app.workers)
     listed = request(f"{server.url}/v1/tasks")["tasks"]
     names = [each["name"] for each in listed if each["queue"].startswith(("declared-", "bare-"))]
-    assert names == ["declared-batch", "declared-one"]
+    assert names == ["bare-batch", "bare-one", "declared-batch", "declared-one"]
     for name in names:
         command = [BINARY, "task", "run", name, '{"a": 1}', "--wait", "--url", server.url]
         subprocess.run(command, check=True, timeout=WAIT)

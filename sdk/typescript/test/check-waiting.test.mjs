@@ -150,11 +150,27 @@ describe('checkWaitingJobs', { concurrency: true }, () => {
       (declined) => declined,
       (cause) => new Error('outer', { cause: new Error('inner', { cause }) }),
       () => new TerminalError('out of stock'),
-      () => new SnoozeError({ delayMs: 1 }),
       () => new RetryAfterError('busy', { delayMs: 1 })
     ]) {
       assert.deepEqual(await checkWith(intended), [])
     }
+    assert.match((await checkWith(() => new SnoozeError({ delayMs: 1 })))[0], /^refused .*snooze/)
+  })
+
+  test('a job that the deployed code has failed is no problem', async (t) => {
+    const handler = async (_, job) => {
+      await job.step('reserve', () => 1)
+      await job.receiveSignal('paid')
+      throw new Error('out of stock')
+    }
+    const { name, admin, handles, check } = await leaveWaiting(t, { handler, options: { retryDelayMs: 3_600_000 } })
+    await handles[0].sendSignal('paid')
+    const deployed = admin.workflow(name, { logFailures: false, retryDelayMs: 3_600_000 }, handler)
+    const workers = await admin.work({ tasks: [deployed], handleSignals: false })
+    await eventually('it fails', async () => (await handles[0].get()).state === 'retry')
+    await workers.stop()
+    const { checked, problems } = await check((app) => app.workflow(name, handler))
+    assert.deepEqual([checked, problems], [1, []])
   })
 
   test('with a codec, it does not quote the message of an error', async (t) => {

@@ -76,6 +76,11 @@ const DECLARATION: Shape = Object(&[&[
         Map(&Object(&[&[PRIORITY], OPTIONS]), 2_000),
         "The options of jobs by the `task` in their payload. Other tasks keep theirs.",
     ),
+    optional(
+        "handler",
+        NAME,
+        "The one of `tasks` that takes every job's payload as it is. It is listed under the queue's name.",
+    ),
     optional("keep_defaults", Boolean, "Keeps an existing queue from moving to the defaults of tasks."),
     optional(
         "workflows",

@@ -24,7 +24,7 @@ pub(crate) enum TaskCommand {
 }
 
 impl TaskCommand {
-    pub(crate) async fn run(&self) -> Outcome {
+    pub(crate) async fn run(self) -> Outcome {
         match self {
             Self::List(command) => command.run().await,
             Self::Run(command) => command.run().await,
@@ -66,7 +66,7 @@ impl List {
         self.common.format.list(
             &tasks,
             &table,
-            "no task is declared; start a worker, as with `millpond dev -- COMMAND`",
+            "no task is declared; start a worker, as with `millpond dev -- COMMAND`, and check that it has the same --data-dir",
         )
     }
 }
@@ -147,7 +147,8 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    async fn run(&self) -> Outcome {
+    async fn run(mut self) -> Outcome {
+        self.job.explains_wait = true;
         let task = self.task.find(false).await?;
         let input = input::payload(self.input.as_deref()).await?;
         let input = input.as_deref().map(RawValue::get);

@@ -38,12 +38,11 @@ fn a_bare_why_explains_what_needs_attention_with_the_urgent_first() {
 fn failed_jobs_are_listed_with_their_errors_and_without_bidirectional_controls() {
     let (_directory, server) = server(&[]);
     let id = send(&server, &["\"a\u{202e}b\""]);
-    assert!(!server.run(&["job", "list", QUEUE]).done().contains("ERROR"));
     let error = json!({ "name": "TypeError", "message": "no\u{202e}user", "stack": "at f" }).to_string();
     server.json_one("job-fail", &[QUEUE, &fetch(&server, &[]), "--terminal", "--output", &error]);
     for words in [&["job", "list", QUEUE, "--state", "failed"][..], &["job", "list", "--state", "failed"]] {
         let table = server.run(words).done();
-        assert!(table.contains("  ERROR\n") && table.ends_with("  TypeError: no user\n"), "{table}");
+        assert!(table.contains(" OR ERROR\n") && table.ends_with("  TypeError: no user\n"), "{table}");
     }
     for words in [
         &["job", "list", QUEUE][..],

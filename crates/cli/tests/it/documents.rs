@@ -6,8 +6,8 @@ use std::path::Path;
 use crate::process::{Ran, millpond, run};
 use crate::schema;
 
-/// Commands that print no JSON: three servers, a script and psql.
-const WITHOUT_JSON: [&str; 6] = ["completions", "dashboard", "demo", "health", "pg shell", "serve"];
+/// Commands that print no JSON: four servers, a script and psql.
+const WITHOUT_JSON: [&str; 7] = ["completions", "dashboard", "demo", "dev", "health", "pg shell", "serve"];
 
 /// Returns every runnable command, with its words joined by spaces, and its help.
 fn commands() -> Vec<(String, String)> {
@@ -16,7 +16,7 @@ fn commands() -> Vec<(String, String)> {
     while let Some(words) = open.pop() {
         let help = Ran::of(run(millpond().args(&words).arg("--help"))).done();
         let below: Vec<String> = match help.split_once("\nCommands:\n") {
-            None if words.is_empty() => grouped(&help),
+            None if words.is_empty() => grouped(&Ran::of(run(millpond().args(["help", "--all"]))).done()),
             None => Vec::new(),
             Some((_, rest)) => {
                 let lines = rest.lines().take_while(|line| !line.is_empty());
@@ -47,7 +47,7 @@ fn grouped(help: &str) -> Vec<String> {
 #[test]
 fn the_main_help_groups_commands_by_task() {
     let help = Ran::of(run(millpond().arg("--help"))).done();
-    assert!(help.contains("\nGet started:\n  serve ") && help.contains("\nRun jobs:\n  job "), "{help}");
+    assert!(help.contains("\nRun tasks:\n  dev ") && help.contains("\nRun a server:\n  serve "), "{help}");
 }
 
 #[test]

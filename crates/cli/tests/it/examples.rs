@@ -39,13 +39,15 @@ fn the_help_teaches_jobs_first() {
     let directory = tempfile::tempdir().expect("a directory");
     prepare(directory.path());
     let server = Server::start(&directory.path().join("data"));
-    // The first example starts the server.
-    let script = help_examples(&server, &[])[1..].join("\n");
+    // The first example starts the server and a worker, and none runs here.
+    let queue = json!({ "queue": "default", "tasks": { "shop.send_receipt": {} } });
+    assert_eq!(server.post("/v1/jobs:declare", &json!({ "mode": "apply", "queues": [queue] })).0, 200);
+    let script = help_examples(&server, &[])[1..].join("\n").replace(" --wait", "");
     let mut shell = Command::new("sh");
     shell.args(["-euc", &script]).env("PATH", path(directory.path())).envs(server.variables.clone());
     let ran = crate::process::run(&mut shell);
     assert!(ran.status.success(), "{ran:?}");
-    assert_eq!(server.json_one("job-list", &["reports"])["state"], "completed");
+    assert_eq!(server.json_one("job-list", &[])["task"], "shop.send_receipt");
     for command in ["dead", "message", "peek", "queue", "send", "stats", "why", "work"] {
         let examples = help_examples(&server, &[command]);
         let first = examples.iter().find(|line| line.split(' ').count() > 2).expect("one with a queue");

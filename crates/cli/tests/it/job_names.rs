@@ -95,8 +95,8 @@ fn a_state_has_the_same_name_in_every_command() {
         (failed_job(&server, &[]), "failed", "failed"),
     ] {
         let listed = text(&["job", "list", QUEUE, "--state", name]);
-        assert_eq!((after(&listed, &id), listed.lines().count()), (name, 2));
-        assert_eq!(after(&text(&["job", "show", QUEUE, &id]), "state"), name);
+        assert_eq!((after(&listed, &format!("{id}  {QUEUE}")), listed.lines().count()), (name, 2));
+        assert_eq!(after(&text(&["job", "show", QUEUE, &id]), "status"), name);
         assert_eq!(after(&text(&["message", "show", QUEUE, &id]), "state"), name);
         assert_eq!(after(&text(&["peek", QUEUE, "--state", peeked]), &message_id(&server, &id)), name);
         assert!(text(&["queue", "show", QUEUE]).contains(&format!("1 {name}")));
@@ -154,5 +154,5 @@ fn a_list_without_a_queue_covers_all_and_takes_an_order_and_times() {
         let found = server.json("job-list", &flags.split(' ').collect::<Vec<_>>());
         assert_eq!(found.iter().map(|job| job["queue"].clone()).collect::<Vec<_>>(), queues, "{flags}");
     }
-    assert!(server.run(&["job", "list"]).done().starts_with("QUEUE"));
+    assert!(server.run(&["job", "list"]).done().contains("  TASK  "));
 }

@@ -29,7 +29,7 @@ fn a_job_is_followed_through_the_line_an_outage_and_a_retry() {
     let read = |name| fs::read_to_string(directory.path().join(name)).unwrap();
     let mut command = server.command(&["job", "follow", &id, "--wait-timeout=5m"]);
     let mut follower = command.stdout(file("out")).stderr(file("err")).spawn().unwrap();
-    eventually("it has its place", || read("err").contains("attempt 1: queued\n1 job ahead"));
+    eventually("it has its place", || read("err").contains("attempt 1: ready\n1 job ahead"));
     fetch(&server, &[]);
     let lease = fetch(&server, &[]);
     emit(&server, &lease, 1, &json!([{ "data": "Once" }]));

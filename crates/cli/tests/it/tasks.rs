@@ -57,11 +57,29 @@ fn a_task_is_listed_shown_and_run_by_its_name() {
         list.contains("shop.receipt  ready") && list.lines().all(|line| line.chars().count() <= 120),
         "{list}"
     );
-    for verb in ["steps", "fail", "cancel", "resume"] {
+    assert!(server.run(&["job", "steps", id.trim()]).stderr.contains("has no steps"));
+    for verb in ["fail", "cancel", "resume"] {
         server.run(&["job", verb, id.trim()]).done();
     }
     server.run(&["job", "fail", id.trim(), "--terminal"]).done();
     server.run(&["job", "retry", id.trim()]).done();
+}
+
+#[test]
+fn a_run_that_waits_says_why_its_job_is_held_back() {
+    let (_directory, server) = server(&[]);
+    declare(&server);
+    let mut command = server.command(&["task", "run", "resize", "1", "--wait"]);
+    let mut run = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("it runs");
+    let mut lines = BufReader::new(run.stderr.take().expect("it is piped")).lines().map_while(Result::ok);
+    let (_, fetched) = server.post("/v1/jobQueues/resize:fetch", &json!({ "wait": "20s" }));
+    let (id, lease) = (&fetched["jobs"][0]["id"], &fetched["jobs"][0]["lease_generation"]);
+    let held =
+        json!({ "id": id, "lease_generation": lease, "delay": "1h", "report": { "logs": ["no width"] } });
+    assert_eq!(server.post("/v1/jobQueues/resize:release", &json!({ "jobs": [held] })).0, 200);
+    assert!(lines.any(|line| line.contains("no width")));
+    server.run(&["job", "cancel", id.as_str().expect("an ID")]).done();
+    assert_eq!(run.wait().expect("it ends").code(), Some(4));
 }
 
 #[test]

@@ -85,10 +85,10 @@ export function setterOf({ annotations }: Schedule): string | undefined {
   return annotations[SERVICE_SETTER] ?? annotations[SETTER] ?? annotations[PYTHON_SETTER]
 }
 
-/** Returns whether a long-running worker has left the schedule behind, and no worker fetches its jobs. */
+/** Returns whether a long-running worker without a service has left the schedule behind, and no worker fetches its jobs. */
 export function isOrphan(schedule: Schedule, workers: WorkerInfo[]): boolean {
   const setter = setterOf(schedule)
-  if (setter === undefined || schedule.annotations[DRAINS] === 'true') return false
+  if (setter === undefined || hasService(schedule) || schedule.annotations[DRAINS] === 'true') return false
   return !workers.some(({ id }) => id === setter) && !hasWorker(schedule, workers)
 }
 

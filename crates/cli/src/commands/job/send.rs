@@ -147,6 +147,10 @@ pub(crate) struct JobFlags {
     /// Stop waiting after this long, without cancelling the job [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = value::duration, requires = "wait")]
     wait_timeout: Option<Duration>,
+
+    /// Whether a wait says on stderr why the job is not running.
+    #[arg(skip)]
+    pub(crate) explains_wait: bool,
 }
 
 impl JobFlags {
@@ -179,7 +183,10 @@ impl JobFlags {
             let mut results = Vec::new();
             let sent = jobs.send_into(queue, &batch, &mut results).await;
             if let Some(job) = results.first().filter(|job| self.wait && wait::awaited_id(job).is_some()) {
-                return wait::result(&jobs, queue, job, self.wait_timeout, common.format).await;
+                return tokio::select! {
+                    outcome = wait::result(&jobs, queue, job, self.wait_timeout, common.format) => outcome,
+                    never = wait::explain(&jobs, queue, job), if self.explains_wait => match never {},
+                };
             }
             show(common.format, &results, |_, id| id.to_owned())?;
             tally.add(&results);

@@ -1,6 +1,7 @@
 //! `millpond job send --wait`. Without `--json`, stdout gets only the output of a completed job.
 
 use std::collections::HashSet;
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use millpond_client::Error;
@@ -11,7 +12,9 @@ use serde_json::value::RawValue;
 use super::failure::failed;
 use super::survivor;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Format, print_json};
+use crate::output::{Format, notice, print_json};
+
+const EXPLAIN_EVERY: Duration = Duration::from_secs(2);
 
 #[derive(Serialize)]
 struct Awaited<'a> {
@@ -25,6 +28,26 @@ pub(super) fn awaited_id(sent: &SentJob) -> Option<&str> {
     match &sent.refusal {
         Some(refusal) if refusal.reason == RefusalReason::DuplicateKey => Some(&refusal.existing_id),
         _ => sent.stored_id(),
+    }
+}
+
+/// Says why a job is not running, whenever that has a new reason. A worker holds back one whose input it refuses.
+pub(super) async fn explain(jobs: &Jobs, queue: &str, sent: &SentJob) -> Infallible {
+    let id = awaited_id(sent).unwrap_or(&sent.id);
+    let mut explained = None;
+    loop {
+        tokio::time::sleep(EXPLAIN_EVERY).await;
+        // The wait itself reports an outage.
+        if let Ok(why) = jobs.diagnose(queue, id).await
+            && explained.as_ref() != Some(&why.reason)
+            && jobs
+                .get(queue, id)
+                .await
+                .is_ok_and(|job| matches!(job.state, JobState::Created | JobState::Retry))
+        {
+            notice(&format!("job {id}: {}", why.sentence));
+            explained = Some(why.reason);
+        }
     }
 }
 

@@ -55,6 +55,8 @@ pub struct QueueDeclaration {
     pub keep_defaults: bool,
     /// The names of up to 2,000 workflows. One that is not among `tasks` has the queue's remaining jobs.
     pub workflows: BTreeSet<Box<str>>,
+    /// The one of `tasks` that takes every job's payload as it is. It is listed under the queue's name.
+    pub handler: Option<Box<str>>,
 }
 
 /// The result of declaring one queue.
@@ -192,6 +194,9 @@ impl Core {
         queue.tasks.keys().try_for_each(|name| check_text("tasks", Some(name), NAME_BYTES_MAX))?;
         check_range("workflows", queue.workflows.len(), 0, WORKFLOWS_MAX)?;
         queue.workflows.iter().try_for_each(|name| check_text("workflows", Some(name), NAME_BYTES_MAX))?;
+        if let Some(name) = queue.handler.as_ref().filter(|name| !queue.tasks.contains_key(*name)) {
+            return Err(Rejection::out_of_range("handler", name, "a name in tasks"));
+        }
         if let Some((field, name)) = queue.links().find(|(_, name)| **name == *queue.queue) {
             return Err(Rejection::out_of_range(field, name, "another job queue"));
         }
@@ -259,7 +264,7 @@ impl Core {
         if let Some(declaration) = &mut queue.row.declaration {
             declaration.has_had_worker |= mode != DeclareMode::Ensure;
             if mode == DeclareMode::Apply {
-                declaration.note_workflows(wanted);
+                declaration.note_kinds(wanted);
             }
         }
         if parts.contains(&OPTIONS) {

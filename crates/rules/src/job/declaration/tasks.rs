@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::task_name::task_name;
-use super::{Declaration, QueueOptions};
+use super::{Declaration, DeclaredTask, QueueOptions};
 use crate::apply::RuleResult;
 use crate::job::transaction::Job;
 use crate::job::{JobOutcome, JobQueueRow, ScheduleRow};
@@ -46,6 +46,8 @@ pub struct TaskView {
     pub options: QueueOptions,
     /// The number of its queue's connected workers, or 0 if none of them declares it.
     pub workers: usize,
+    /// Whether its queue has connected workers, and none of them declares it.
+    pub is_dropped: bool,
     /// The key and the next occurrence of each schedule that sends its jobs.
     pub schedules: Vec<(Box<str>, Option<Timestamp>)>,
     /// The counters of its whole queue.
@@ -55,7 +57,17 @@ pub struct TaskView {
 impl Declaration {
     /// Returns whether the jobs that name no task are those of a task with the queue's name.
     fn has_own_task(&self) -> bool {
-        self.is_workflow || self.tasks.is_empty() && self.options.is_some()
+        let has_handler = || self.tasks.values().any(|task| task.is_handler);
+        self.is_workflow || self.tasks.is_empty() && self.options.is_some() || has_handler()
+    }
+
+    /// Iterates over the names of the tasks that payloads name.
+    fn names(&self) -> impl Iterator<Item = &str> {
+        self.tasks.iter().filter(|(_, task)| !task.is_handler).map(|(name, _)| &**name)
+    }
+
+    fn named(&self, name: &str) -> Option<&DeclaredTask> {
+        self.tasks.get(name).filter(|task| !task.is_handler)
     }
 }
 
@@ -64,17 +76,17 @@ impl JobQueueRow {
     pub(crate) fn has_tasks(&self) -> bool {
         self.declaration
             .as_ref()
-            .is_some_and(|declared| declared.has_own_task() || !declared.tasks.is_empty())
+            .is_some_and(|declared| !declared.tasks.is_empty() || declared.has_own_task())
     }
 
     /// Returns whether it has tasks that payloads name.
     pub(crate) fn has_named_tasks(&self) -> bool {
-        self.declaration.as_ref().is_some_and(|declared| !declared.tasks.is_empty())
+        self.declaration.as_ref().is_some_and(|declared| declared.names().next().is_some())
     }
 
     /// Returns whether a task with this name is declared for payloads to name.
     pub(in crate::job) fn declares(&self, task: &str) -> bool {
-        self.declaration.as_ref().is_some_and(|declared| declared.tasks.contains_key(task))
+        self.declaration.as_ref().is_some_and(|declared| declared.named(task).is_some())
     }
 }
 
@@ -117,8 +129,8 @@ impl Core {
         for row in rows {
             let Some(declared) = row.declaration.as_deref() else { continue };
             let queue = self.queue_name(row);
-            let names =
-                declared.tasks.keys().map(|name| &**name).chain(declared.has_own_task().then_some(queue));
+            let has_own_task = declared.has_own_task() || self.is_worked_whole(queue, now);
+            let names = declared.names().chain(has_own_task.then_some(queue));
             for name in names.filter(|name| is_wanted(name, queue)) {
                 found.insert((name, queue), (row, declared));
                 if found.len() > query.limit {
@@ -153,24 +165,33 @@ impl Core {
 
     fn task_view(&self, name: &str, row: &JobQueueRow, declared: &Declaration, now: Timestamp) -> TaskView {
         let queue = self.queue_name(row);
-        let named = declared.tasks.get(name);
-        let connected = self.jobs.roster.of_queue(row.queue, now).filter(|member| now < member.missing_at);
+        let named = declared.named(name);
+        let connected =
+            self.jobs.roster.of_queue(row.queue, now).filter(|member| now < member.missing_at).count();
         let is_worked = named.is_none() || self.may_be_worked(queue, name, now);
         TaskView {
             name: name.into(),
             queue: queue.into(),
             is_named: named.is_some(),
-            is_alone: declared.tasks.is_empty(),
+            is_alone: declared.names().next().is_none(),
             is_workflow: named.map_or(declared.is_workflow, |task| task.is_workflow),
             options: named
                 .map(|task| &task.options)
                 .or(declared.options.as_ref())
                 .cloned()
                 .unwrap_or_default(),
-            workers: if is_worked { connected.count() } else { 0 },
+            workers: if is_worked { connected } else { 0 },
+            is_dropped: !is_worked && connected > 0,
             schedules: Vec::new(),
             queue_counters: self.queues.get(&row.queue).map(|state| state.counters).unwrap_or_default(),
         }
+    }
+
+    /// Returns whether a running worker has declared a queue as one task, although it also has named ones.
+    fn is_worked_whole(&self, queue: &str, now: Timestamp) -> bool {
+        self.jobs.standing.of(queue).any(|(declared, last)| {
+            declared.tasks.is_empty() && declared.options.is_some() && self.still_stands(*last, now)
+        })
     }
 
     /// Returns whether a running worker declares a task. After a restart, that is unknown until one has renewed.

@@ -1,6 +1,6 @@
 //! Suspends a job until one of its sleeps or waits ends, and wakes it.
 
-use super::{Place, StepKind, StepPage, Suspension};
+use super::{Place, StepKind, StepPage, StepRow, Suspension};
 use crate::apply::RuleResult;
 use crate::job::limits::SPAN_MAX;
 use crate::job::transaction::{Job, Transaction};
@@ -45,17 +45,21 @@ impl Transaction<'_> {
             awaited.push(step.ok_or_else(|| Rejection::out_of_range("wait_for", number, limit()))?.row);
         }
         let must_wait = awaited.iter().all(|row| row.is_waiting()) || planted!(SuspendedDespiteSignal);
-        let first = awaited.into_iter().min_by_key(|row| row.deadline.unwrap_or(Timestamp::NEVER));
-        let Some(first) = first.filter(|_| must_wait) else { return Ok(self.now) };
+        awaited.sort_by_key(|row| row.deadline.unwrap_or(Timestamp::NEVER));
+        let Some(first) = awaited.first().filter(|_| must_wait) else { return Ok(self.now) };
         let until = first.deadline.unwrap_or_else(|| self.now.plus(SPAN_MAX.duration()));
         let until =
             resume_after.map_or(until, |span| until.min(self.core.jump.end(self.now, span.duration())));
+        let is_counted = |row: &StepRow| matches!(row.kind, StepKind::Call | StepKind::Wait);
+        // A sleep beside a wait is usually its deadline. Released programs expect a task's job to name the sleep.
+        let prefers_wait = first.kind == StepKind::Sleep && job.row.workflow().is_some();
+        let shown = awaited.iter().find(|row| prefers_wait && is_counted(row)).unwrap_or(first);
         job.journal_mut().suspension = Some(Suspension {
-            kind: first.kind,
-            name: first.name.clone(),
-            deadline: first.deadline,
+            kind: shown.kind,
+            name: shown.name.clone(),
+            deadline: shown.deadline,
             until,
-            is_counted: matches!(first.kind, StepKind::Call | StepKind::Wait),
+            is_counted: is_counted(shown),
         });
         Ok(until)
     }

@@ -142,7 +142,7 @@ impl Transaction<'_> {
             self.record_failure(job, output)?;
         }
         if state != DeliveryState::Cancelled {
-            self.tally(job.queue.queue, Tally::Finished(Box::new(next.delivery.clone()), job.row.start_at));
+            self.tally(job.queue.queue, Tally::Finished(Box::new(next.whole_delivery()), job.row.start_at));
         }
         self.release_next_debounced(job)?;
         self.announce(job, Some(next.state()));

@@ -24,6 +24,11 @@ impl Job {
         self.row.key.as_deref().unwrap_or_default()
     }
 
+    /// Returns its delivery with its row.
+    pub(in crate::job) fn whole_delivery(&self) -> DeliveryRow {
+        DeliveryRow { job: Some(Arc::clone(&self.row)), ..self.delivery.clone() }
+    }
+
     pub(in crate::job) fn is_fifo(&self) -> bool {
         self.queue.policy == Policy::KeyStrictFifo && !self.row.detached
     }
@@ -192,7 +197,7 @@ impl Transaction<'_> {
         if old.state() == JobState::Active
             && new.is_some_and(|new| new.state().is_queued() && is_counted(new))
         {
-            self.tally(old.queue.queue, Tally::Ran(Box::new(old.delivery.clone()), old.row.start_at));
+            self.tally(old.queue.queue, Tally::Ran(Box::new(old.whole_delivery()), old.row.start_at));
         }
     }
 

@@ -54,6 +54,7 @@ fn queue(body: &Parsed<'_>) -> QueueDeclaration {
             ..QueueOptions::of_change(&job_input::queue_settings(options))
         }),
         tasks: tasks.iter().map(|(name, options)| (name.as_str().into(), task(options))).collect(),
+        handler: body.get("handler").boxed(),
         keep_defaults: body.get("keep_defaults").flag(),
         workflows: body.get("workflows").items().iter().filter_map(Parsed::boxed).collect(),
     }

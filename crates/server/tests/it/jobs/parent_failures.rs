@@ -100,7 +100,7 @@ async fn a_flow_lists_its_jobs_across_queues_and_after_a_redrive() {
     let parent = json!({ "ref": "a", "queue": "q", "retry_limit": 0, "dead_letter": "dead" });
     let flow = jobs.flow([parent, json!({ "ref": "b", "queue": "other", "depends_on": ["a"] })]).await;
     let child = json!({ "ref": "b", "queue": "other", "id": flow["ids"]["b"], "state": "created", "blocked": true,
-        "depends_on": ["a"], "on_parent_failure": "block" });
+        "status": "blocked", "depends_on": ["a"], "on_parent_failure": "block" });
     assert!(jobs.settle("fail", &flow["ids"]["a"]).await);
     let failed = jobs.get(&flow["ids"]["a"]).await;
     assert_eq!((&failed["flow_id"], &failed["ref"]), (&flow["flow_id"], &json!("a")));

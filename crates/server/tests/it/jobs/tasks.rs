@@ -96,6 +96,23 @@ async fn tasks_are_listed_with_their_counts_and_schedules() {
 }
 
 #[tokio::test]
+async fn a_task_that_the_workers_have_dropped_is_listed_while_it_has_jobs() {
+    const WORKER: &str = "00000000-0000-4000-8000-000000000001";
+    let jobs = Jobs::with_tasks().await;
+    jobs.send(of("shop.mail")).await;
+    jobs.declare(Some(WORKER), "apply", json!({ "options": {} })).await.ok();
+    let worker = json!({ "id": WORKER, "host": "h", "process_id": 1 });
+    let watch = json!({ "worker": worker, "number": 1, "queues": [{ "queue": "q", "slots": 1 }] });
+    jobs.server.post("/v1/workers:watch", watch).await.ok();
+    let tasks = jobs.tasks("?include_counts=true").await["tasks"].take();
+    assert_eq!(
+        json!([field(&tasks, "name"), field(&tasks, "worker_count")]),
+        json!([["q", "shop.mail"], [1, 0]])
+    );
+    assert_eq!(field(&jobs.tasks("?name=shop.bill").await["tasks"], "name"), json!(["shop.bill"]));
+}
+
+#[tokio::test]
 async fn a_job_has_the_same_status_in_a_search_and_in_its_events() {
     let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
     let mut ids = Vec::new();

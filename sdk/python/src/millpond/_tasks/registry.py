@@ -18,7 +18,7 @@ from .._options import apply_overlap
 from .._queue_task import QueueTask
 from .._records import Wire, read_job, task_name
 from .._send import PreparedJob
-from .._task import Task
+from .._task import Task, default_name
 from .._task_rules import BATCH_RULES, DEFAULT_RULES, TaskQueueSettings, TaskRules
 from .discovery import import_task_modules
 from .failure_tasks import warn_of_failure_tasks, warn_of_portable_failure_tasks
@@ -273,10 +273,9 @@ class Registry:
             declaration = {"options": client.queue_options[queue]} if queue in client.queue_options else {}
         if not is_own:
             return declaration | {"keep_defaults": True, "defaults": {}}
-        if queue in self.handlers and queue not in self.rule_finders:
-            # A name in `tasks` would have the CLI wrap its payloads. Empty `options` would list the queue as a task,
-            # but also remove another program's.
-            return declaration | {"keep_defaults": True}
+        if (handler := self.handlers.get(queue)) and queue not in self.rule_finders:
+            name = default_name(handler if hasattr(handler, "__qualname__") else type(handler))
+            return declaration | {"keep_defaults": True, "tasks": {name: {}}, "handler": name}
         # A queue that only `using` names can hold any task.
         named = tasks.get(queue) or {name: options for each in tasks.values() for name, options in each.items()}
         with_options_first = sorted(named.items(), key=lambda item: not item[1])

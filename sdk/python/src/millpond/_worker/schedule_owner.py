@@ -64,9 +64,9 @@ def setter_of(schedule: Wire) -> str | None:
 
 
 def is_orphan(schedule: Wire, workers: list[Wire]) -> bool:
-    """Returns whether a long-running worker has left the schedule behind, and none of these fetches its jobs."""
+    """Returns whether a long-running worker without a service has left the schedule, and none of these works it."""
     setter = setter_of(schedule)
-    if setter is None or schedule["annotations"].get(_DRAINS) == "true":
+    if setter is None or has_service(schedule) or schedule["annotations"].get(_DRAINS) == "true":
         return False
     return not any(
         worker["id"] == setter or any(each["queue"] == schedule["queue"] for each in worker["queues"])

@@ -24,7 +24,7 @@ import type { Task } from '../task.js'
 const REPLAY_TIMEOUT_MS = 60_000
 
 /** The errors with which a workflow ends or postpones its job on purpose. */
-const INTENDED = [TerminalError, RetryAfterError, SnoozeError, SuspendedError]
+const INTENDED = [TerminalError, RetryAfterError, SuspendedError]
 
 export interface Finding {
   cause: Diagnosis['cause'] | 'input' | 'undeclared' | 'lower_version' | 'task' | 'error' | 'unreadable'
@@ -110,6 +110,7 @@ function thrownBy({ ownError }: HandlerSteps, { signal, hidesValues }: ReadOnlyJ
   // After an abort, the error can be a reaction to the check itself.
   if (!ownError || signal.aborted) return undefined
   const { reason } = ownError
+  if (reason instanceof SnoozeError) return { cause: 'refusal', detail: 'a snooze must be thrown inside a step' }
   if (INTENDED.some((type) => reason instanceof type)) return undefined
   if (isTransient(reason)) throw reason
   const name = isError(reason) ? reason.name : typeof reason

@@ -92,9 +92,20 @@ pub(crate) async fn list(
     let mut views = submit(app, target, requests::list_tasks(wanted)).await?;
     let next_page_token = cut_page(&mut views, size, |view| format!("{} {}", view.queue, view.name).into());
     let tallies = if includes_counts { Some(tally_shared_queues(app, target, &views).await?) } else { None };
-    let with_counts =
-        |view| Task { counts: tallies.as_ref().map(|tallies| counts(view, tallies)), ..task(view) };
-    Ok(respond(&TaskList { tasks: views.iter().map(with_counts).collect(), next_page_token }))
+    let is_named = query.text("name").or(query.text("search")).is_some();
+    let listed = |view| {
+        let counts = tallies.as_ref().map(|tallies| counts(view, tallies));
+        (is_named || !is_obsolete(view, counts)).then(|| Task { counts, ..task(view) })
+    };
+    Ok(respond(&TaskList { tasks: views.iter().filter_map(listed).collect(), next_page_token }))
+}
+
+/// Returns whether nothing is left of a task that has been removed or renamed.
+fn is_obsolete(view: &TaskView, counts: Option<TaskCounts>) -> bool {
+    let has_no_jobs = |counts: TaskCounts| {
+        [counts.ready, counts.active, counts.failed].iter().all(|own| own.count == 0 && own.complete)
+    };
+    view.is_dropped && view.schedules.is_empty() && counts.is_some_and(has_no_jobs)
 }
 
 async fn tally_shared_queues<'a>(

@@ -83,6 +83,19 @@ async fn a_sample_is_full_however_its_names_divide() {
 }
 
 #[tokio::test]
+async fn a_workflow_that_races_a_signal_against_a_sleep_is_waiting_until_that_ends() {
+    let jobs = Jobs::with(json!({})).await;
+    let job = jobs.started_job().await;
+    jobs.write(&job, json!({ "kind": "sleep", "name": "deadline", "duration": "60s", "order": 0 })).await;
+    jobs.write(&job, json!({ "kind": "wait", "name": "approval", "order": 0 })).await;
+    jobs.end_run("release", &job, json!({ "wait_for": [0, 1] })).await;
+    let waiting = jobs.get(&job["id"]).await;
+    assert_eq!([&waiting["status"], &waiting["waiting_for"]["name"]], ["waiting", "approval"]);
+    jobs.pass(60).await;
+    assert_eq!(jobs.get(&job["id"]).await["status"], "ready");
+}
+
+#[tokio::test]
 async fn only_the_queued_jobs_of_workflows_in_the_named_queues_are_sampled() {
     let jobs = Jobs::with(json!({})).await;
     jobs.create("other", json!({})).await;
