@@ -264,7 +264,7 @@ test("a job's page lists its steps, and offers only the actions that apply to th
   assert.equal(await section.count(), 0)
   assert.deepEqual(await actionsOf(await jobWithSteps(env, 'videos', steps)), ['Retry from the start…'])
   const waiting = await jobWithSteps(env, 'videos', [...steps, { kind: 'wait', name: 'approval' }])
-  assert.deepEqual((await actionsOf(waiting)).sort(), ['Send signal…', 'Stop waiting'])
+  assert.deepEqual((await actionsOf(waiting)).sort(), ['Send signal…', 'Stop waiting…'])
   assert.match((await texts(section)).join(), /write.*2(\.0+)? s.*"title": ?"Ponds".*check.*250 ms.*false.*approval/)
 })
 

@@ -39,13 +39,15 @@ test('a feature is under "More features" until it is used', async t => {
     await eventually('the features are known', () => page.goto(env.at('/')).then(() => links.count()))
     return texts(links)
   }
-  assert.deepEqual(await unused(), ['Flows', 'Batches', 'Limits', 'Workers', 'Schedules', 'Topics', 'Subscriptions', 'Deployments', 'Work pools'])
+  assert.deepEqual(await unused(), [
+    'Tasks', 'Jobs', 'Workers', 'Schedules', 'Flows', 'Batches', 'Limits', 'Topics', 'Subscriptions', 'Deployments', 'Work pools'
+  ])
   await navigate(page, 'Topics')
   assert.deepEqual(await texts(page.locator('header [aria-current]:visible')), ['Topics'])
   await env.api('topics?topic_id=orders', {})
   await env.api('jobQueues?queue_id=reports', {})
   await env.api('jobQueues/reports:schedule', { expression: '0 0 29 2 *' })
-  assert.deepEqual(await unused(), ['Limits', 'Subscriptions', 'Deployments', 'Work pools'])
+  assert.deepEqual(await unused(), ['Tasks', 'Flows', 'Batches', 'Limits', 'Subscriptions', 'Deployments', 'Work pools'])
   for (const name of ['Workers', 'Schedules', 'Topics']) assert.ok(await page.getByRole('link', { name }).isVisible(), name)
 })
 
