@@ -1,6 +1,5 @@
 //! Derives what every page shows of a job: one name for its state, its progress and the start of its payload.
 
-use millpond_api::job::declaration::input_text;
 use millpond_api::response::{FlowMember, Job, JobCounts, JobList, JobWait, Time, WorkerList};
 use millpond_api::words::{JobState, JobStatus, StepKind, WorkerState};
 use serde_json::{Value, json};
@@ -54,14 +53,21 @@ fn percent(progress: &str) -> Option<f64> {
         .filter(|percent| (0.0..=100.0).contains(percent))
 }
 
+/// Returns a payload for a list that shows its task too: without a leading `task`, and the empty `args` that follow it.
+fn without_task(job: &Job) -> String {
+    match job.data.text().strip_prefix(&format!(r#"{{"task":{},"#, json!(job.task))) {
+        Some(rest) => format!("{{{}", rest.trim_start_matches(r#""args":[],"#)),
+        None => job.data.text().to_owned(),
+    }
+}
+
 /// Returns a job with its `status`, `attempt`, `percent` and `preview`.
 pub(crate) fn describe(job: &Job) -> Result<Value> {
     let mut described = for_template(job)?;
     described["status"] = status_of(job).into();
     described["attempt"] = attempt(job).into();
     described["percent"] = json!(job.progress.as_ref().and_then(|progress| percent(progress.text())));
-    described["preview"] =
-        Payload::of_json(&input_text(job.data.text(), job.task.as_deref())).preview().into();
+    described["preview"] = Payload::of_json(&without_task(job)).preview().into();
     Ok(described)
 }
 

@@ -178,7 +178,7 @@ requests! { [Job]
     put_limit(name: Box<str>, settings: LimitSettings) -> LimitView =
         JobCommand::PutLimit(name, settings), JobOutcome::Limits(mut views) => views.pop()?;
     get_limit(name: Box<str>) -> LimitView = JobCommand::GetLimit(name), JobOutcome::Limits(mut views) => views.pop()?;
-    list_tasks(query: TaskQuery) -> Vec<TaskView> = JobCommand::ListTasks(Box::new(query)), JobOutcome::Tasks(views) => views;
+    list_tasks(query: TaskQuery) -> Vec<TaskView> = JobCommand::ListTasks(query), JobOutcome::Tasks(views) => views;
     list_limits() -> Vec<LimitView> = JobCommand::ListLimits, JobOutcome::Limits(views) => views;
     delete_limit(name: Box<str>) -> () = JobCommand::DeleteLimit(name), JobOutcome::Done => ();
     list_job_batches(after: Option<JobId>, limit: usize) -> (Vec<JobBatchView>, Option<JobId>) =

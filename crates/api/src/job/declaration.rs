@@ -1,7 +1,5 @@
 //! The request body that declares queues and tasks.
 
-use std::borrow::Cow;
-
 use super::step::WORKFLOWS_MAX;
 use super::{JOBS_MAX, NAME, OPTIONS, POLICY, PRIORITY, QUEUE, limit};
 use crate::shape::Shape::{self, Boolean, List, Map, Object, QueueId, Uuid, Word};
@@ -104,12 +102,3 @@ pub const DECLARE: Shape = Object(&[&[
     ),
     limit::DECLARED,
 ]]);
-
-/// Returns a payload for a list that shows its task too: without a leading `task`, and the empty `args` that follow it.
-#[must_use]
-pub fn input_text<'a>(payload: &'a str, task: Option<&str>) -> Cow<'a, str> {
-    let Some(rest) = payload.strip_prefix(&format!(r#"{{"task":{},"#, serde_json::json!(task))) else {
-        return payload.into();
-    };
-    format!("{{{}", rest.strip_prefix(r#""args":[],"#).unwrap_or(rest)).into()
-}

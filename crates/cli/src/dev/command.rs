@@ -3,12 +3,14 @@
 //! It has its own process group, which gets each signal once whether the terminal or another process has sent it.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _, PipeWriter, Read as _, Write as _};
+use std::io::{self, IsTerminal as _, PipeWriter, Write as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use rustix::fs::{Mode, OFlags, open};
+use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, getpgrp, kill_process_group, test_kill_process_group, waitid,
 };
@@ -28,6 +30,7 @@ const POLL: Duration = Duration::from_millis(20);
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// The first signal asks a worker to stop, and the second to abort.
 const KILL_AT_SIGNAL: u32 = 3;
+const PROMPTED: &str = "the command has stopped to prompt on the terminal: press Ctrl-C, and put what prompts before `millpond dev`";
 
 /// The signals that stop the command.
 pub(super) struct Signals {
@@ -87,7 +90,11 @@ pub(super) async fn run(words: &[OsString], mut signals: Signals) -> anyhow::Res
             }
             () = sleep(CHECK_EVERY) => {
                 groups.find_descendants();
-                explain_if_stopped(own);
+                match (has_prompted(own), signals.count) {
+                    (false, _) => {}
+                    (true, 0) => notice(PROMPTED),
+                    (true, _) => send(own, Signal::KILL),
+                }
             }
         }
     };
@@ -123,27 +130,24 @@ async fn stop_the_rest(own: Pid, groups: &mut Groups) {
     }
 }
 
-fn explain_if_stopped(command: Pid) {
+/// Returns whether the command has been stopped for using the terminal since the last call.
+fn has_prompted(command: Pid) -> bool {
     let stopped = waitid(WaitId::Pid(command), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG).ok().flatten();
     let signal = stopped.and_then(|status| status.stopping_signal());
-    if [Signal::TTIN, Signal::TTOU].iter().any(|own| Some(own.as_raw()) == signal) {
-        notice(
-            "the command has stopped to prompt on the terminal: press Ctrl-C, and put what prompts before `millpond dev`",
-        );
-    }
+    [Signal::TTIN, Signal::TTOU].iter().any(|own| Some(own.as_raw()) == signal)
 }
 
-/// Copies what the user types to the command. It reads only in the foreground, because the terminal would stop this process.
+/// Copies what the user types to the command. It polls, because a read that lasted into the background would stop this process.
 fn pass_input(mut command: PipeWriter) -> io::Result<()> {
+    let terminal = open("/dev/tty", OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
     let mut buffer = [0; 1024];
     loop {
-        if rustix::termios::tcgetpgrp(io::stdin())? != getpgrp() {
-            std::thread::sleep(CHECK_EVERY);
-            continue;
-        }
-        match io::stdin().read(&mut buffer)? {
-            0 => return Ok(()),
-            count => command.write_all(&buffer[..count])?,
+        let is_foreground = rustix::termios::tcgetpgrp(&terminal)? == getpgrp();
+        match if is_foreground { rustix::io::read(&terminal, &mut buffer) } else { Err(Errno::AGAIN) } {
+            Ok(0) => return Ok(()),
+            Ok(count) => command.write_all(&buffer[..count])?,
+            Err(Errno::AGAIN | Errno::INTR) => std::thread::sleep(POLL),
+            Err(error) => return Err(error.into()),
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::evidence::EvidenceCommand;
 use crate::job::worker::WorkerCommand;
 use crate::job::{
     AddMembers, Declare, JobCommand, JobOptions, JobQueueChange, JobStep, QueueDeclaration, Setting,
+    TaskQuery,
 };
 use crate::outcome::Rejection;
 use crate::queue::spec::AtLimit;
@@ -158,8 +159,7 @@ impl Reach {
             | C::PutLimit(name, _) => self.check_limit(name),
             C::Flow(jobs) => jobs.iter().try_for_each(|own| self.check_job(&own.queue, &own.job.options)),
             C::Follow { jobs, .. } => self.check_all(jobs.iter().map(|job| &job.queue)),
-            C::ListSchedules { queue, .. } => self.check_all(queue),
-            C::ListTasks(query) => self.check_all(&query.queue),
+            C::ListSchedules { queue, .. } | C::ListTasks(TaskQuery { queue, .. }) => self.check_all(queue),
             C::Publish { job, .. } => self.check_options(&job.options),
             C::PutSchedule(queue, schedule) => self.check_job(queue, &schedule.job.options),
             C::Redrive(queue, redrive) => self.check(queue).and(self.check_all(&redrive.destination)),

@@ -32,6 +32,8 @@ class QueueDeclaration(TypedDict, total=False):
     tasks: dict[str, Wire]
     workflows: list[str]
     """Those of its `tasks` that are workflows."""
+    handler: str
+    """The one that takes every job's payload as it is."""
     keep_defaults: bool
     defaults: Wire
     """The application's replacements for the server's task defaults, such as Django's."""

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use millpond_api::job::declaration::input_text;
 use millpond_client::Error;
 use millpond_client::jobs::{Job, JobOrder, JobQuery, JobState, Jobs, StepKind};
 use millpond_rules::evidence::error_summary;
@@ -254,6 +253,15 @@ fn detail(job: &Job) -> String {
         (JobState::Failed | JobState::Retry, Some(output)) => {
             abbreviated_to(&error_summary(output.get()), DETAIL_CHARS_MAX)
         }
-        _ => abbreviated_to(&input_text(job.data.get(), job.task.as_deref()), DETAIL_CHARS_MAX),
+        _ => abbreviated_to(&without_task(job), DETAIL_CHARS_MAX),
     }
+}
+
+/// Returns a payload without the task that another column shows, so that its arguments fit.
+fn without_task(job: &Job) -> String {
+    let rest = job.data.get().strip_prefix(&format!(r#"{{"task":{},"#, serde_json::json!(job.task)));
+    rest.map_or_else(
+        || job.data.get().to_owned(),
+        |rest| format!("{{{}", rest.trim_start_matches(r#""args":[],"#)),
+    )
 }

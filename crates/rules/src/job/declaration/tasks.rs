@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::task_name::task_name;
-use super::{Declaration, DeclaredTask, QueueOptions};
+use super::{Declaration, DeclaredTask, QueueDeclaration, QueueOptions};
 use crate::apply::RuleResult;
 use crate::job::transaction::Job;
 use crate::job::{JobOutcome, JobQueueRow, ScheduleRow};
@@ -168,7 +168,7 @@ impl Core {
         let named = declared.named(name);
         let connected =
             self.jobs.roster.of_queue(row.queue, now).filter(|member| now < member.missing_at).count();
-        let is_worked = named.is_none() || self.may_be_worked(queue, name, now);
+        let is_worked = self.may_be_worked(queue, named.map(|_| name), now);
         TaskView {
             name: name.into(),
             queue: queue.into(),
@@ -194,11 +194,17 @@ impl Core {
         })
     }
 
-    /// Returns whether a running worker declares a task. After a restart, that is unknown until one has renewed.
-    fn may_be_worked(&self, queue: &str, task: &str, now: Timestamp) -> bool {
+    /// Returns whether a running worker declares a named task, or else the queue's own. After a restart, that is unknown until
+    /// one has renewed.
+    fn may_be_worked(&self, queue: &str, named: Option<&str>, now: Timestamp) -> bool {
+        let has_task = |declared: &QueueDeclaration| match named {
+            Some(name) => declared.tasks.contains_key(name),
+            None => {
+                declared.tasks.is_empty() || declared.handler.is_some() || declared.queue_workflow().is_some()
+            }
+        };
         let mut standing = self.jobs.standing.of(queue).peekable();
         standing.peek().is_none()
-            || standing
-                .any(|(declared, last)| declared.tasks.contains_key(task) && self.still_stands(*last, now))
+            || standing.any(|(declared, last)| has_task(declared) && self.still_stands(*last, now))
     }
 }

@@ -23,7 +23,7 @@ pub(crate) struct WorkflowCheck {
 
 impl QueueDeclaration {
     /// Returns the workflow of the jobs that name none of its tasks.
-    fn queue_workflow(&self) -> Option<&str> {
+    pub(super) fn queue_workflow(&self) -> Option<&str> {
         self.workflows.iter().map(|name| &**name).find(|name| !self.tasks.contains_key(*name))
     }
 

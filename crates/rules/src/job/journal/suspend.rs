@@ -1,6 +1,6 @@
 //! Suspends a job until one of its sleeps or waits ends, and wakes it.
 
-use super::{Place, StepKind, StepPage, StepRow, Suspension};
+use super::{Place, StepKind, StepPage, Suspension};
 use crate::apply::RuleResult;
 use crate::job::limits::SPAN_MAX;
 use crate::job::transaction::{Job, Transaction};
@@ -50,16 +50,15 @@ impl Transaction<'_> {
         let until = first.deadline.unwrap_or_else(|| self.now.plus(SPAN_MAX.duration()));
         let until =
             resume_after.map_or(until, |span| until.min(self.core.jump.end(self.now, span.duration())));
-        let is_counted = |row: &StepRow| matches!(row.kind, StepKind::Call | StepKind::Wait);
         // A sleep beside a wait is usually its deadline. Released programs expect a task's job to name the sleep.
         let prefers_wait = first.kind == StepKind::Sleep && job.row.workflow().is_some();
-        let shown = awaited.iter().find(|row| prefers_wait && is_counted(row)).unwrap_or(first);
+        let shown = awaited.iter().find(|row| prefers_wait && row.kind == StepKind::Wait).unwrap_or(first);
         job.journal_mut().suspension = Some(Suspension {
             kind: shown.kind,
             name: shown.name.clone(),
-            deadline: shown.deadline,
+            deadline: first.deadline,
             until,
-            is_counted: is_counted(shown),
+            is_counted: matches!(shown.kind, StepKind::Call | StepKind::Wait),
         });
         Ok(until)
     }

@@ -89,7 +89,7 @@ pub enum JobCommand {
     /// Lists up to `limit` schedules, of one queue or all, after the [`crate::job::ScheduleRow::id`] `after`.
     ListSchedules { queue: Option<Box<str>>, after: Option<Box<str>>, limit: usize },
     /// Lists declared tasks.
-    ListTasks(Box<TaskQuery>),
+    ListTasks(TaskQuery),
     /// Pauses or resumes the schedule with `key`.
     PauseSchedule { queue: Box<str>, key: Box<str>, is_paused: bool },
     /// Sends a job to every queue that subscribes to `event`. A seed determines its ID in each.

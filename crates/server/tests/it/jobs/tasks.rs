@@ -99,7 +99,7 @@ async fn tasks_are_listed_with_their_counts_and_schedules() {
 async fn a_task_that_the_workers_have_dropped_is_listed_while_it_has_jobs() {
     const WORKER: &str = "00000000-0000-4000-8000-000000000001";
     let jobs = Jobs::with_tasks().await;
-    jobs.send(of("shop.mail")).await;
+    jobs.send(json!({ "data": { "task": "shop.mail" }, "delay": "1h" })).await;
     jobs.declare(Some(WORKER), "apply", json!({ "options": {} })).await.ok();
     let worker = json!({ "id": WORKER, "host": "h", "process_id": 1 });
     let watch = json!({ "worker": worker, "number": 1, "queues": [{ "queue": "q", "slots": 1 }] });

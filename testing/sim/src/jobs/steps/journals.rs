@@ -169,9 +169,16 @@ fn check_journal(job: &Job, steps: &[StepView]) -> Verdict {
     }
     if let Some(awaited) = job.row.suspension(&job.delivery) {
         // A step can be seen to pass its deadline just before its job becomes ready.
-        let is_open = steps.iter().map(|step| &step.row).any(|row| {
-            (row.kind, &row.name, row.deadline) == (awaited.kind, &awaited.name, awaited.deadline)
-                && (row.is_failure() || row.ended_at.is_none() || row.ended_at == row.deadline)
+        let open = steps.iter().map(|step| &step.row);
+        let mut open =
+            open.filter(|row| row.is_failure() || row.ended_at.is_none() || row.ended_at == row.deadline);
+        // A workflow's wait shows the deadline of the sleep that it races.
+        let races_sleep = job.row.workflow().is_some()
+            && awaited.kind == StepKind::Wait
+            && open.clone().any(|row| row.kind == StepKind::Sleep && row.deadline == awaited.deadline);
+        let is_open = open.any(|row| {
+            (row.kind, &row.name) == (awaited.kind, &awaited.name)
+                && (row.deadline == awaited.deadline || races_sleep)
         });
         demand!(is_open, "a job stays suspended although {awaited:?} has ended: {steps:?}");
     }

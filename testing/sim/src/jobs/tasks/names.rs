@@ -30,9 +30,7 @@ impl World {
             );
         }
         let query = TaskQuery { queue: Some(QUEUE.into()), limit: 10, ..TaskQuery::default() };
-        if let Outcome::Job(JobOutcome::Tasks(tasks)) =
-            self.job_request(JobCommand::ListTasks(Box::new(query)))?
-        {
+        if let Outcome::Job(JobOutcome::Tasks(tasks)) = self.job_request(JobCommand::ListTasks(query))? {
             let named = tasks.iter().filter(|task| task.is_named).map(|task| &task.name);
             demand!(named.eq(declaration.tasks.keys()), "{tasks:?} are listed for {declaration:?}");
         }

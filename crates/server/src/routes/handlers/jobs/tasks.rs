@@ -34,26 +34,30 @@ enum Counted {
     Ready,
     Active,
     Failed,
+    /// Deferred, waiting or blocked. These only keep a dropped task in the list.
+    Delayed,
 }
 
 impl Counted {
-    const ALL: [Self; 3] = [Self::Ready, Self::Active, Self::Failed];
+    const SHOWN: [Self; 3] = [Self::Ready, Self::Active, Self::Failed];
 
     fn in_queue(self, view: &TaskView) -> u64 {
         match self {
             Self::Ready => view.queue_counters.ready,
             Self::Active => view.queue_counters.leased,
             Self::Failed => view.queue_counters.dead,
+            Self::Delayed => view.queue_counters.delayed,
         }
     }
 
     fn search(self, queue: &str) -> Search {
-        let (state, order) = match self {
-            Self::Ready => (StateFilter::Ready, JobOrder::Newest),
-            Self::Active => (StateFilter::Is(JobState::Active), JobOrder::Newest),
-            Self::Failed => (StateFilter::Is(JobState::Failed), JobOrder::LastFinished),
+        let (states, order) = match self {
+            Self::Ready => (vec![StateFilter::Ready], JobOrder::Newest),
+            Self::Active => (vec![StateFilter::Is(JobState::Active)], JobOrder::Newest),
+            Self::Failed => (vec![StateFilter::Is(JobState::Failed)], JobOrder::LastFinished),
+            Self::Delayed => (vec![StateFilter::Deferred, StateFilter::Blocked], JobOrder::Newest),
         };
-        Search { queue: Some(queue.into()), states: vec![state], order, contents: false, ..Search::default() }
+        Search { queue: Some(queue.into()), states, order, contents: false, ..Search::default() }
     }
 }
 
@@ -93,19 +97,21 @@ pub(crate) async fn list(
     let next_page_token = cut_page(&mut views, size, |view| format!("{} {}", view.queue, view.name).into());
     let tallies = if includes_counts { Some(tally_shared_queues(app, target, &views).await?) } else { None };
     let is_named = query.text("name").or(query.text("search")).is_some();
-    let listed = |view| {
-        let counts = tallies.as_ref().map(|tallies| counts(view, tallies));
-        (is_named || !is_obsolete(view, counts)).then(|| Task { counts, ..task(view) })
-    };
-    Ok(respond(&TaskList { tasks: views.iter().filter_map(listed).collect(), next_page_token }))
+    let is_listed =
+        |view: &&TaskView| is_named || !tallies.as_ref().is_some_and(|tallies| is_obsolete(view, tallies));
+    let with_counts =
+        |view| Task { counts: tallies.as_ref().map(|tallies| counts(view, tallies)), ..task(view) };
+    Ok(respond(&TaskList {
+        tasks: views.iter().filter(is_listed).map(with_counts).collect(),
+        next_page_token,
+    }))
 }
 
 /// Returns whether nothing is left of a task that has been removed or renamed.
-fn is_obsolete(view: &TaskView, counts: Option<TaskCounts>) -> bool {
-    let has_no_jobs = |counts: TaskCounts| {
-        [counts.ready, counts.active, counts.failed].iter().all(|own| own.count == 0 && own.complete)
-    };
-    view.is_dropped && view.schedules.is_empty() && counts.is_some_and(has_no_jobs)
+fn is_obsolete(view: &TaskView, tallies: &Tallies<'_>) -> bool {
+    let mut counts =
+        Counted::SHOWN.into_iter().chain([Counted::Delayed]).map(|status| count(view, status, tallies));
+    view.is_dropped && view.schedules.is_empty() && counts.all(|own| own.count == 0 && own.complete)
 }
 
 async fn tally_shared_queues<'a>(
@@ -115,7 +121,8 @@ async fn tally_shared_queues<'a>(
 ) -> Result<Tallies<'a>, ApiError> {
     let mut totals = BTreeMap::new();
     for view in views.iter().filter(|view| !view.is_alone) {
-        totals.extend(Counted::ALL.map(|status| ((&*view.queue, status), status.in_queue(view))));
+        let statuses = Counted::SHOWN.into_iter().chain(view.is_dropped.then_some(Counted::Delayed));
+        totals.extend(statuses.map(|status| ((&*view.queue, status), status.in_queue(view))));
     }
     totals.retain(|_, total| *total > 0);
     let share = (EXAMINED_MAX / totals.len().max(1)).max(SHARE_MIN);
@@ -150,12 +157,16 @@ async fn tally(
 }
 
 fn counts(view: &TaskView, tallies: &Tallies<'_>) -> TaskCounts {
-    let [ready, active, failed] = Counted::ALL.map(|status| match tallies.get(&(&*view.queue, status)) {
+    let [ready, active, failed] = Counted::SHOWN.map(|status| count(view, status, tallies));
+    TaskCounts { ready, active, failed }
+}
+
+fn count(view: &TaskView, status: Counted, tallies: &Tallies<'_>) -> TaskCount {
+    match tallies.get(&(&*view.queue, status)) {
         Some(tally) => TaskCount {
             count: tally.by_task.get(&view.name).copied().unwrap_or_default(),
             complete: tally.is_complete,
         },
         None => TaskCount { count: status.in_queue(view), complete: true },
-    });
-    TaskCounts { ready, active, failed }
+    }
 }
