@@ -77,6 +77,29 @@ def test_a_workflow_keeps_its_properties(for_all):
         assert WorkflowWorld(scenario).check() == [], scenario
 
 
+@pytest.mark.parametrize(
+    "data",
+    [
+        pytest.param("00000025066600063b007e72380002110003020063020206070000001100000003", id="task-group"),
+        pytest.param("000000eb0600060c00870200662502000200000004000029", id="race"),
+        pytest.param(
+            "0000004206a7a4060000020320060000000000000000000674000600930200000000000002000006"
+            "076e00000000063b003f0200570000063b2000050000000000007d0000000001",
+            id="race-after-a-crash",
+        ),
+        pytest.param(
+            "0000007406071a030000dee800066e0000000006f6024b020063020003020006011ea30000070000"
+            "00020334060700000000000000000001",
+            id="abandoned-race",
+        ),
+    ],
+)
+def test_a_workflow_keeps_its_properties_if_a_wait_is_cancelled_while_it_refuses_a_signal(data, monkeypatch):
+    """Counterexamples from a soak run."""
+    monkeypatch.setattr("millpond._calls.upload.JOBS_PER_REQUEST", 1)
+    assert WorkflowWorld(read_workflow(bytes.fromhex(data))).check() == []
+
+
 def test_a_check_reports_a_waiting_job_exactly_if_resuming_it_departs(for_all):
     @for_all(BYTES.map(read_workflow))
     def check(scenario):

@@ -29,6 +29,7 @@ from millpond import (
     current_step,
     current_workflow,
 )
+from millpond._operation import Sleep
 from millpond.testing import TestJob
 
 SECRET = "hunter" + "2"
@@ -665,6 +666,31 @@ def test_a_signal_that_a_later_type_refuses_is_a_departure_once_it_was_received(
     assert world.run() == "suspend"
     types[0] = int
     assert world.run() == "depart" and "an earlier run received the signal 'go'" in str(world.execution.error)
+
+
+@pytest.mark.parametrize("exchange", ["refuse_signal", "accept_signal"])
+def test_a_race_keeps_its_winner_if_a_loser_is_refusing_or_accepting_a_signal(exchange):
+    winners = []
+
+    async def workflow(job):
+        if exchange == "accept_signal":
+            await job.race([job.areceive_signal("go", type=int), job.asleep_for("limit", 60)])
+        inner = job.race([job.areceive_signal("go", type=hint), job.astep("fast", asyncio.sleep, 1)])
+        winners.append((await job.race({"inner": inner, "slow": job.astep("slow", asyncio.sleep, 2)})).key)
+        await job.asleep_for("nap", 60)
+
+    def delayed(method, path, body=None, *args, **options):
+        if exchange in str(body):
+            yield Sleep(5)
+        return (yield from world.request(method, path, body, *args, **options))
+
+    hint = str if exchange == "accept_signal" else int
+    world = simulate(workflow)
+    world.app._client.own.request = delayed
+    world.signal("go", "text")
+    world.result()
+    first, replayed = winners
+    assert exchange in str(world.requests) and first == replayed
 
 
 @pytest.mark.parametrize("version", [0, 1.0, True, "2"])

@@ -95,7 +95,7 @@ class StepRules(Protocol):
     def check_optional(self, call: Call, raised: Raised) -> None:
         """Halts the run if an outcome from before a manual retry no longer fits the task's path."""
 
-    def screen_signals(self, wait: Call, load: Callable[[object], object]) -> Operation[None]:
+    def screen_signals(self, lane: Lane, wait: Call, load: Callable[[object], object]) -> Operation[None]:
         """Lets an unreceived wait exchange its signal, given the conversion that validates one."""
 
     def check_mismatch(self, name: str, problem: str) -> None:

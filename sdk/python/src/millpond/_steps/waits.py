@@ -141,7 +141,7 @@ def _first_of(
 def _until_one_ends(steps: Steps, lane: Lane, calls: list[Call], loaders: _Loaders) -> Operation[None]:
     while True:
         for call in calls if loaders else ():
-            yield from steps.rules.screen_signals(call, loaders[call.key.name])
+            yield from steps.rules.screen_signals(lane, call, loaders[call.key.name])
         if any(call.state != "pending" for call in calls):
             return
         yield from steps.suspension.until_one_ends(lane, calls)

@@ -95,7 +95,7 @@ class InferredRules:
             message = f"{problem}, and gets the results of those; compute its inputs in a step"
             self._writer.warn_of_guess(message, f"children {name}")
 
-    def screen_signals(self, wait: Call, load: Callable[[object], object]) -> Operation[None]:
+    def screen_signals(self, lane: Lane, wait: Call, load: Callable[[object], object]) -> Operation[None]:
         yield from ()
 
     def check_optional(self, call: Call, raised: Raised) -> None:

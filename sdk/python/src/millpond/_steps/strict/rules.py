@@ -104,8 +104,8 @@ class StrictRules:
                     call.key.name,
                 )
 
-    def screen_signals(self, wait: Call, load: Callable[[object], object]) -> Operation[None]:
-        return self._signals.screen(wait, load)
+    def screen_signals(self, lane: Lane, wait: Call, load: Callable[[object], object]) -> Operation[None]:
+        return self._signals.screen(lane, wait, load)
 
     def check_mismatch(self, name: str, problem: str) -> None:
         message = f"an earlier run received the {problem}; guard a change of its type with job.version"

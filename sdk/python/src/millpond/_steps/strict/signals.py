@@ -7,6 +7,7 @@ from ..._operation import Operation, Shielded
 from ..._records import Wire
 from ..call import Call
 from ..gate import Gate
+from ..lanes import Lane
 from ..writer import Writer
 
 # Nothing else would run the job again after a deploy.
@@ -19,18 +20,18 @@ class RefusedSignals:
         self._writer = writer
         self._signals = {signal["number"]: signal for signal in stored}
 
-    def screen(self, wait: Call, load: Callable[[object], object]) -> Operation[None]:
+    def screen(self, lane: Lane, wait: Call, load: Callable[[object], object]) -> Operation[None]:
         """Leaves the wait with the first signal that fits, if there is one."""
         name = wait.key.name
         while wait.state == "completed" and (problem := _problem(load, wait.entry)):
             number = wait.entry["signal_number"]
             self._signals[number] = {"name": name, "result": wait.entry.get("result")}
-            yield from self._exchange(wait, {"refuse_signal": number})
+            yield from self._exchange(lane, wait, {"refuse_signal": number})
             self._writer.warn(f"signal {name!r} is refused, and stays stored for a release that accepts it: {problem}")
         for number, signal in sorted(self._signals.items()):
             is_earlier = wait.state != "completed" or number < wait.entry["signal_number"]
             if signal["name"] == name and is_earlier and not _problem(load, signal):
-                yield from self._exchange(wait, {"accept_signal": number})
+                yield from self._exchange(lane, wait, {"accept_signal": number})
                 if wait.entry.get("signal_number") == number:
                     del self._signals[number]
 
@@ -39,9 +40,11 @@ class RefusedSignals:
         is_awaited = any(call.key.kind == "wait" and call.key.name in names for call in waiting)
         return {"resume_after": _RESUME_AFTER} if is_awaited else {}
 
-    def _exchange(self, wait: Call, fields: Wire) -> Operation[None]:
+    def _exchange(self, lane: Lane, wait: Call, fields: Wire) -> Operation[None]:
         self._gate.check_open()
-        yield Shielded(self._gate.guard(self._writer.exchange_signal(wait, fields)))
+        # The request delays the wait's cancellation. A replay has no such delay, so later outcomes must wait for it.
+        with lane.working(wait):
+            yield Shielded(self._gate.guard(self._writer.exchange_signal(wait, fields)))
 
 
 def _problem(load: Callable[[object], object], signal: Wire) -> str | None:
