@@ -160,7 +160,7 @@ fn commands_that_need_node_refer_to_the_npm_package() {
         assert!(refused(&["deploy", project]).contains(&format!("`npx millpond deploy {word}`")));
     }
     assert!(refused(&["host", "app", "--listen", "127.0.0.1:0"]).contains("`npx millpond host DIR`"));
-    assert!(refused(&["dev", "--help"]).contains("`npx millpond dev DIR`"));
+    assert!(refused(&["dev", "app", "--listen", "127.0.0.1:0"]).contains("`npx millpond dev DIR`"));
 }
 
 #[test]
