@@ -24,7 +24,7 @@ use crate::http::extract::{Query, Target};
 use crate::routes::convert::job_declaration::task;
 use crate::routes::handlers::respond;
 
-/// The most jobs that one request examines, unless it has so many queues that each gets [`SHARE_MIN`].
+/// The most jobs that one request examines, but each queue and status gets at least [`SHARE_MIN`].
 const EXAMINED_MAX: usize = 15_000;
 const SHARE_MIN: usize = 20;
 
