@@ -131,6 +131,21 @@ test('a failing handler gives a 500 or a broken body, and is logged', async (t) 
   assert.doesNotMatch(app.stderr.text, /replacing/)
 })
 
+test('the request that follows the 500 of an exit goes to a new thread', async (t) => {
+  const { get } = await serve(t, {
+    fetch(request) {
+      // A large heap makes the thread slow to exit.
+      globalThis.kept = Array.from({ length: 200_000 }, (_, index) => ({ index }))
+      if (request.url.endsWith('/exit')) process.exit(3)
+      return new Response(null, { status: 204 })
+    }
+  })
+  for (let round = 0; round < 5; round++) {
+    assert.equal((await get('/exit')).status, 500)
+    assert.equal((await get('/')).status, 204)
+  }
+})
+
 test('a fetch thread that exits or blocks is replaced', async (t) => {
   const fire = controlTimers(t, 30_000)
   const { app, get } = await serve(t, {

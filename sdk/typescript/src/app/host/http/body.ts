@@ -21,7 +21,8 @@ export interface ResponseHead {
   hasBody: boolean
 }
 
-export type Frame = ResponseHead | { type: 'pull' } | { type: 'chunk'; data: Uint8Array } | { type: 'end' }
+export type Frame =
+  ResponseHead | { type: 'failed' } | { type: 'pull' } | { type: 'chunk'; data: Uint8Array } | { type: 'end' }
 
 /** The client has disconnected, or the other side has failed and logged why. */
 export class BodyAborted extends Error {}

@@ -1,6 +1,6 @@
 /** The thread's side of an HTTP request: converts between its message port and `Request` and `Response`. */
 
-import { receiveBody, sendBody, type RequestHead, type ResponseHead } from './body.js'
+import { receiveBody, sendBody, type Frame, type RequestHead, type ResponseHead } from './body.js'
 
 /** The bodies that `fetch` has decompressed, although their headers still describe the compressed form. */
 const decoded = new WeakSet<ReadableStream>()
@@ -41,6 +41,7 @@ export function handle(head: RequestHead, handler: (request: Request) => unknown
   }
   respond().catch((error: unknown) => {
     log(error)
+    port.postMessage({ type: 'failed' } satisfies Frame)
     port.close()
   })
   return closed.then(() => {

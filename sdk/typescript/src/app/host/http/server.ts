@@ -74,16 +74,19 @@ export async function forward(
 
   const { port1: port, port2 } = new MessageChannel()
   const chunks = request.iterator({ destroyOnReturn: false })
-  sendBody(port, () => chunks.next())
+  // A closed port alone is no failure yet: it precedes the thread's exit, and the client's next request would go to that thread.
+  const fail = () => {
+    if (!response.headersSent) respondWithText(response, 500, 'Internal Server Error')
+  }
+  const closed = new Promise((resolve) => port.once('close', resolve))
+  sendBody(port, () => chunks.next(), fail)
   port.on('message', (frame: Frame) => {
+    if (frame.type === 'failed') fail()
     if (frame.type !== 'head') return
     respond(response, frame, frame.hasBody ? receiveBody(port) : undefined).catch((error: unknown) => {
       if (!(error instanceof BodyAborted)) onError(error)
       response.destroy()
     })
-  })
-  port.once('close', () => {
-    if (!response.headersSent) respondWithText(response, 500, 'Internal Server Error')
   })
   // A pipelined response that never reached the socket does not emit `close`, but its request does.
   const ended = new Promise<void>((resolve) => {
@@ -108,6 +111,7 @@ export async function forward(
   await run({ port: port2, method, url, headers, hasBody }).catch((error: unknown) => {
     onError(error)
     port.close()
+    return closed.then(fail)
   })
   await ended
 }
