@@ -668,6 +668,18 @@ def test_a_signal_that_a_later_type_refuses_is_a_departure_once_it_was_received(
     assert world.run() == "depart" and "an earlier run received the signal 'go'" in str(world.execution.error)
 
 
+def delay_requests(world, seconds_by_text):
+    """Delays each request whose body contains one of these texts."""
+
+    def delayed(method, path, body=None, *args, **options):
+        for text, seconds in seconds_by_text.items():
+            if text in str(body):
+                yield Sleep(seconds)
+        return (yield from world.request(method, path, body, *args, **options))
+
+    world.app._client.own.request = delayed
+
+
 @pytest.mark.parametrize("exchange", ["refuse_signal", "accept_signal"])
 def test_a_race_keeps_its_winner_if_a_loser_is_refusing_or_accepting_a_signal(exchange):
     winners = []
@@ -679,18 +691,54 @@ def test_a_race_keeps_its_winner_if_a_loser_is_refusing_or_accepting_a_signal(ex
         winners.append((await job.race({"inner": inner, "slow": job.astep("slow", asyncio.sleep, 2)})).key)
         await job.asleep_for("nap", 60)
 
-    def delayed(method, path, body=None, *args, **options):
-        if exchange in str(body):
-            yield Sleep(5)
-        return (yield from world.request(method, path, body, *args, **options))
-
     hint = str if exchange == "accept_signal" else int
     world = simulate(workflow)
-    world.app._client.own.request = delayed
+    delay_requests(world, {exchange: 5})
     world.signal("go", "text")
     world.result()
     first, replayed = winners
     assert exchange in str(world.requests) and first == replayed
+
+
+def test_a_wait_that_is_cancelled_while_it_refuses_a_signal_warns_once_and_keeps_the_order(caplog):
+    winners = []
+
+    async def send_signal():
+        await asyncio.sleep(0.5)
+        world.signal("go", "text")
+
+    async def workflow(job):
+        # The step has its order before the refusal starts, and wins while that is in flight.
+        inner = job.race([job.areceive_signal("go", type=int), job.astep("send", send_signal)])
+        winners.append((await job.race({"inner": inner, "slow": job.astep("slow", asyncio.sleep, 3)})).key)
+        await job.asleep_for("nap", 60)
+
+    world = simulate(workflow)
+    delay_requests(world, {"'send'": 2, "refuse_signal": 5})
+    world.result()
+    assert "refuse_signal" in str(world.requests) and winners == ["inner", "inner"]
+    warning = "signal 'go' is refused"
+    assert (caplog.text.count(warning), str(world.logs).count(warning)) == (1, 1)
+
+
+def test_a_signal_that_a_cancelled_wait_has_accepted_is_no_longer_refused():
+    received = []
+
+    async def workflow(job):
+        await job.race([job.areceive_signal("go", type=int), job.astep("first", asyncio.sleep, 1)])
+        accepting = asyncio.create_task(job.areceive_signal("go", type=str))
+        await asyncio.sleep(1)
+        accepting.cancel()
+        await asyncio.wait([accepting])
+        received.append(await job.areceive_signal("go", type=str))
+        await job.areceive_signal("go", type=str)
+
+    world = simulate(workflow)
+    delay_requests(world, {"accept_signal": 5})
+    world.signal("go", "text")
+    assert (world.run(), received) == ("suspend", ["text"])
+    assert "resume_after" not in world.execution.settlement.fields
+    assert str(world.requests).count("accept_signal") == 1
 
 
 @pytest.mark.parametrize("version", [0, 1.0, True, "2"])

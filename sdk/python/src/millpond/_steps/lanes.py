@@ -130,6 +130,7 @@ class LoopLane(Lane):
         self._working: dict[Call, int] = {}
         """With the cancellations that each call's task had before."""
         self._creating: set[Call] = set()
+        """The sleeps and waits with a write in flight, such as their creation or the refusal of a signal."""
         self._last_orders: WeakKeyDictionary[object, float] = WeakKeyDictionary()
         """By task, the order of its latest outcome."""
         self._replayed_order = 0
@@ -174,7 +175,7 @@ class LoopLane(Lane):
                 self._schedule()
 
     def place(self, call: Call) -> Operation[None]:
-        # A wait that is being created can have an earlier signal.
+        # A wait that is being created, or is refusing a signal, can get an earlier signal.
         while self._creating:
             yield Sleep(POLL_INTERVAL)
         self._place_arrived()
