@@ -1,30 +1,25 @@
-"""The application: a client, and the tasks that its workers run."""
+"""The application: its connection, queues and requests. Its base classes register what its workers run."""
 
 import asyncio
 import functools
-import inspect
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
-from contextlib import asynccontextmanager
-from typing import Any, Literal, NoReturn, ParamSpec, Self, TypeVar, Unpack, cast, overload
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Self, TypeVar, Unpack
 from uuid import UUID
 
 from ._attached import TemporaryStore
 from ._batch import JobBatch, start_batch
 from ._batch_send import Members
 from ._check.report import SAMPLE_DEFAULT, check_waiting_jobs
-from ._client import DEFAULT_SCHEMA, Client, EventName, select_server
+from ._client import DEFAULT_SCHEMA, Client, select_server
 from ._codec import Codec, coder_for
-from ._context import JobContext
 from ._errors import MillpondError, invalid_field, seconds
-from ._events import CompletedEvent, FailureEvent
 from ._flow import Flow
 from ._handle import JobHandle
 from ._http.connection import REQUEST_TIMEOUT, Connection
 from ._job_queue import JobQueue
 from ._limit import Limit, request_limits
 from ._listing import Listing, both_iterators
-from ._middleware import Layer, OutgoingJob, check_layer
 from ._operation import Operation, arun, both, run
 from ._options import (
     BatchOptions,
@@ -33,18 +28,13 @@ from ._options import (
     JobOptions,
     JobQueueOptions,
     LimitOptions,
-    ScheduleOptions,
-    Schedules,
     check_cost,
     given,
-    schedule_fields,
     to_wire,
 )
-from ._queue_task import ABSENT, Decorator, QueueTask, QueueTaskOptions, StubOptions, check_batch_size
 from ._queues import Queue, Topic
 from ._records import (
     CheckReport,
-    Job,
     JobBatchStatus,
     JobQueueInfo,
     LimitInfo,
@@ -54,33 +44,17 @@ from ._records import (
     read_limit,
 )
 from ._send import PreparedJob, Sender
-from ._task import Task
-from ._tasks.declare import (
-    DEFAULT_QUEUE,
-    PortableStubOptions,
-    SharedStubOptions,
-    declare_stub,
-    refuse_worker_options,
-    schedule_task,
-    task_decorator,
-)
-from ._tasks.decorators import BatchSize, FailureTask, Portable, QueueTaskDecorator, TaskDecorator
+from ._tasks.hook_methods import HookMethods
 from ._tasks.inline import run_inline
+from ._tasks.methods import TaskMethods
 from ._tasks.registry import Registry
-from ._wire.names import check_id, check_name
+from ._tasks.stub_methods import StubMethods
+from ._wire.names import check_id
 
-P = ParamSpec("P")
 R = TypeVar("R")
-T = TypeVar("T")
-AnyTask = TypeVar("AnyTask", bound=Task[..., Any, Any])
-Handler = TypeVar("Handler", bound=Callable[[Job], object])
-BatchHandler = TypeVar("BatchHandler", bound=Callable[[Sequence[JobContext]], object])
-OnCompleted = TypeVar("OnCompleted", bound=Callable[[CompletedEvent], object])
-OnFailure = TypeVar("OnFailure", bound=Callable[[FailureEvent], object])
-Lifespan = TypeVar("Lifespan", bound=Callable[[], AsyncIterator[None]])
 
 
-class Millpond:
+class Millpond(TaskMethods, StubMethods, HookMethods):
     """An application. It connects on first use, and can be shared by threads, event loops and forked processes.
 
     It uses `url` or MILLPOND_URL, or else an attached server on `data_dir` (SQLite) or `database` (PostgreSQL), or
@@ -140,408 +114,6 @@ class Millpond:
         self._typed = typed
         if inline:
             self._client.inline = functools.partial(run_inline, self._registry)
-
-    @overload
-    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
-    @overload
-    def task(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
-    @overload
-    def task(
-        self,
-        /,
-        *,
-        name: str | None = None,
-        queue: str = ...,
-        portable: Portable = ...,
-        batch_size: BatchSize = ...,
-        schedule: Schedules | None = None,
-        on_failure: FailureTask | None = None,
-        **options: Unpack[QueueTaskOptions],
-    ) -> TaskDecorator[FailureTask, Portable, BatchSize]: ...
-    def task(
-        self,
-        function: Any = None,
-        /,
-        *,
-        name: str | None = None,
-        queue: str = DEFAULT_QUEUE,
-        portable: bool = False,
-        batch_size: int | None = None,
-        schedule: Schedules | None = None,
-        on_failure: Task[..., Any, Any] | str | None = None,
-        **options: Unpack[QueueTaskOptions],
-    ) -> Any:
-        """Registers a `def` or `async def` under `name`, by default `module.function`.
-
-        An attempt may take 15 minutes, unless `expire_in` says otherwise. The task `on_failure` runs with the same
-        arguments when a job fails for good, is cancelled or expires.
-
-        Unless the task is typed, a subclass such as a `StrEnum` arrives as its base type. A lone surrogate in a result
-        is stored as U+FFFD.
-
-        `schedule` is cron, an RRULE, an interval, a `Schedule` or a list of them, which a worker sets when it starts. The
-        options of a queue need a `queue` other than `default`, and all of its tasks must state the same.
-
-        With `portable`, the payload is the bare input, as for a TypeScript task, and `name`, by default the function's,
-        is also the queue. Further parameters need a default, or are keyword-only and supplied by a decorator. An input of
-        `null` selects the parameter's default. A `datetime` is sent in UTC, with a warning if it has no time zone.
-
-        A portable task with a `batch_size`, from 1 to 1,000, takes a list of up to that many jobs in one call and one
-        slot. Returning None completes all, and an exception applies to all. A list has an output or an exception for each.
-        """
-        stated = {
-            **options,
-            "portable": portable,
-            "batch_size": batch_size,
-            "schedule": schedule,
-            "on_failure": on_failure,
-        }
-        register = task_decorator(self._registry, name, queue, stated, typed=self._typed, workflow={})
-        return register if function is None else register(function)
-
-    @overload
-    def workflow(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
-    @overload
-    def workflow(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
-    @overload
-    def workflow(
-        self,
-        /,
-        *,
-        name: str | None = None,
-        queue: str = ...,
-        version: int = 1,
-        portable: Portable = ...,
-        schedule: Schedules | None = None,
-        on_failure: FailureTask | None = None,
-        **options: Unpack[QueueTaskOptions],
-    ) -> TaskDecorator[FailureTask, Portable, None]: ...
-    def workflow(
-        self,
-        function: Any = None,
-        /,
-        *,
-        name: str | None = None,
-        queue: str = DEFAULT_QUEUE,
-        version: int = 1,
-        portable: bool = False,
-        schedule: Schedules | None = None,
-        on_failure: Task[..., Any, Any] | str | None = None,
-        **options: Unpack[QueueTaskOptions],
-    ) -> Any:
-        """Registers a task whose steps follow the rules of `WorkflowContext`. It calls `current_workflow()` for its job.
-
-        A job keeps the `version` with which it stored its first step, and no worker with a lower one runs it. Raise
-        it with any change to the steps that stored jobs have passed, and keep their path under `if job.version < …`.
-        """
-        stated = {**options, "portable": portable, "schedule": schedule, "on_failure": on_failure}
-        register = task_decorator(self._registry, name, queue, stated, typed=self._typed, workflow={"version": version})
-        return register if function is None else register(function)
-
-    @overload
-    def stub(
-        self,
-        name: str,
-        /,
-        *,
-        queue: str = ...,
-        portable: Literal[False] = False,
-        input: type[T],
-        result: type[R],
-        **options: Unpack[SharedStubOptions],
-    ) -> Task[[T], R, NoReturn]: ...
-    @overload
-    def stub(
-        self,
-        name: str,
-        /,
-        *,
-        queue: str = ...,
-        portable: Literal[False] = False,
-        input: type[T],
-        result: object = ...,
-        **options: Unpack[SharedStubOptions],
-    ) -> Task[[T], Any, NoReturn]: ...
-    @overload
-    def stub(
-        self,
-        name: str,
-        /,
-        *,
-        queue: str = ...,
-        portable: Literal[False] = False,
-        input: None,
-        result: type[R],
-        **options: Unpack[SharedStubOptions],
-    ) -> Task[[], R, NoReturn]: ...
-    @overload
-    def stub(
-        self,
-        name: str,
-        /,
-        *,
-        queue: str = ...,
-        portable: Literal[False] = False,
-        input: None,
-        result: object = ...,
-        **options: Unpack[SharedStubOptions],
-    ) -> Task[[], Any, NoReturn]: ...
-    @overload
-    def stub(
-        self,
-        name: str,
-        /,
-        *,
-        queue: str = ...,
-        portable: Literal[False] = False,
-        input: object = ...,
-        result: type[R],
-        **options: Unpack[SharedStubOptions],
-    ) -> Task[..., R, NoReturn]: ...
-    @overload
-    def stub(
-        self,
-        name: str,
-        /,
-        *,
-        queue: str = ...,
-        portable: Literal[False] = False,
-        input: object = ...,
-        result: object = ...,
-        **options: Unpack[SharedStubOptions],
-    ) -> Task[..., Any, NoReturn]: ...
-    @overload
-    def stub(
-        self,
-        name: str,
-        /,
-        *,
-        portable: Literal[True],
-        input: type[T],
-        result: type[R],
-        **options: Unpack[PortableStubOptions],
-    ) -> QueueTask[[T], R, NoReturn]: ...
-    @overload
-    def stub(
-        self,
-        name: str,
-        /,
-        *,
-        portable: Literal[True],
-        input: type[T],
-        result: object = ...,
-        **options: Unpack[PortableStubOptions],
-    ) -> QueueTask[[T], Any, NoReturn]: ...
-    @overload
-    def stub(
-        self,
-        name: str,
-        /,
-        *,
-        portable: Literal[True],
-        input: None,
-        result: type[R],
-        **options: Unpack[PortableStubOptions],
-    ) -> QueueTask[[], R, NoReturn]: ...
-    @overload
-    def stub(
-        self,
-        name: str,
-        /,
-        *,
-        portable: Literal[True],
-        input: None,
-        result: object = ...,
-        **options: Unpack[PortableStubOptions],
-    ) -> QueueTask[[], Any, NoReturn]: ...
-    @overload
-    def stub(
-        self,
-        name: str,
-        /,
-        *,
-        portable: Literal[True],
-        input: object = ...,
-        result: type[R],
-        **options: Unpack[PortableStubOptions],
-    ) -> QueueTask[..., R, NoReturn]: ...
-    @overload
-    def stub(
-        self,
-        name: str,
-        /,
-        *,
-        portable: Literal[True],
-        input: object = ...,
-        result: object = ...,
-        **options: Unpack[PortableStubOptions],
-    ) -> QueueTask[..., Any, NoReturn]: ...
-    def stub(
-        self,
-        name: str,
-        /,
-        *,
-        queue: str = DEFAULT_QUEUE,
-        portable: bool = False,
-        input: object = ABSENT,
-        result: object = ABSENT,
-        **options: Any,
-    ) -> Any:
-        """Returns a task that another service runs. `name`, `queue` and `portable` must be as that service has them.
-
-        `input` is the type of its only argument, or None if it takes none, and `result` that of its result. Without
-        them, any JSON passes. A worker neither runs nor declares a stub. Its options apply to its sends, and those of a
-        portable stub also to a queue that they create.
-        """
-        refuse_worker_options(options)
-        return declare_stub(self._registry, name, queue, portable, input, result, options)
-
-    @overload
-    def queue_task(
-        self, function: Callable[P, Coroutine[Any, Any, R]], /
-    ) -> QueueTask[P, R, Coroutine[Any, Any, R]]: ...
-    @overload
-    def queue_task(self, function: Callable[P, R], /) -> QueueTask[P, R, R]: ...
-    @overload
-    def queue_task(
-        self,
-        name: str | None = None,
-        /,
-        *,
-        schedule: Schedules | None = None,
-        on_failure: FailureTask | None = None,
-        **options: Unpack[QueueTaskOptions],
-    ) -> QueueTaskDecorator[FailureTask]: ...
-    @overload
-    def queue_task(
-        self, name: str, /, *, input: type[T], result: type[R], **options: Unpack[StubOptions]
-    ) -> QueueTask[[T], R, NoReturn]: ...
-    @overload
-    def queue_task(
-        self, name: str, /, *, input: type[T], result: object = ..., **options: Unpack[StubOptions]
-    ) -> QueueTask[[T], Any, NoReturn]: ...
-    @overload
-    def queue_task(
-        self, name: str, /, *, input: None = None, result: type[R], **options: Unpack[StubOptions]
-    ) -> QueueTask[[], R, NoReturn]: ...
-    @overload
-    def queue_task(
-        self, name: str, /, *, input: None = None, result: object = ..., **options: Unpack[StubOptions]
-    ) -> QueueTask[[], Any, NoReturn]: ...
-    @overload
-    def queue_task(
-        self, name: str, /, *, input: object, result: type[R], **options: Unpack[StubOptions]
-    ) -> QueueTask[[Any], R, NoReturn]: ...
-    @overload
-    def queue_task(
-        self, name: str, /, *, input: object, result: object = ..., **options: Unpack[StubOptions]
-    ) -> QueueTask[[Any], Any, NoReturn]: ...
-    def queue_task(
-        self, name: Any = None, /, *, input: object = ABSENT, result: object = ABSENT, **options: Any
-    ) -> Any:
-        """The older form of `task(portable=True)`, and with `input` or `result` that of `stub(portable=True)`."""
-        if input is not ABSENT or result is not ABSENT:
-            input = None if input is ABSENT else input
-            return declare_stub(self._registry, name, DEFAULT_QUEUE, True, input, result, options)
-        if callable(name):
-            return self.task(portable=True, **options)(name)
-        return Decorator(self.task(name=name, portable=True, **options))
-
-    def periodic(
-        self,
-        expression: str | Duration,
-        *,
-        args: Sequence[object] = (),
-        kwargs: Mapping[str, object] | None = None,
-        **options: Unpack[ScheduleOptions],
-    ) -> Callable[[AnyTask], AnyTask]:
-        """The older form of a task's `schedule`. Put it above `@app.task`."""
-        fields = schedule_fields(expression, options)
-
-        def register(task: AnyTask) -> AnyTask:
-            if not isinstance(task, Task):
-                raise invalid_field("the periodic task", task, "a task: put @app.periodic above @app.task")
-            schedule_task(self._registry, task, fields, args, kwargs)
-            return task
-
-        return register
-
-    def handler(self, queue: str) -> Callable[[Handler], Handler]:
-        """Registers a function that takes every `Job` of a queue, such as one that a Node program sends to."""
-        check_name("queue", queue)
-
-        def register(function: Handler) -> Handler:
-            self._registry.add_handler(queue, function)
-            return function
-
-        return register
-
-    def batch_handler(self, queue: str, *, batch_size: int) -> Callable[[BatchHandler], BatchHandler]:
-        """The older form of a task's `batch_size`. It keeps the options that another program has given the queue.
-
-        Setting `current_job().data` changes only the first job's payload, so set that of each of its `jobs`.
-        """
-        check_name("queue", queue)
-        check_batch_size(batch_size)
-
-        def register(function: BatchHandler) -> BatchHandler:
-            self._registry.add_batch_handler(queue, function, batch_size)
-            return function
-
-        return register
-
-    def lifespan(self, function: Lifespan) -> Lifespan:
-        """Registers an async generator that each worker process runs up to its `yield` first, and to its end last."""
-        if not inspect.isasyncgenfunction(cast(object, function)):
-            raise invalid_field("the lifespan", function, "an async def that yields once, without @asynccontextmanager")
-        self._registry.lifespans.append(asynccontextmanager(cast(Callable[[], AsyncGenerator[None, None]], function)))
-        return function
-
-    def autodiscover(self, *packages: str) -> None:
-        """Makes workers import the `tasks` modules in these packages, or else those of Django's installed apps."""
-        for package in packages:
-            if not isinstance(package, str) or not all(map(str.isidentifier, package.split("."))):
-                raise invalid_field("autodiscover", package, "the name of a package")
-        self._registry.undiscovered.append(packages)
-
-    def use(
-        self, *, send: Layer[Sequence[OutgoingJob]] | None = None, attempt: Layer[JobContext] | None = None
-    ) -> None:
-        """Adds middleware: generators whose one `yield` runs the send or the task. The first added is the outermost."""
-        sends = [] if send is None else [check_layer("send", send)]
-        attempts = [] if attempt is None else [check_layer("attempt", attempt)]
-        self._client.hooks.send += sends
-        self._client.hooks.attempt += attempts
-
-    @overload
-    def on(self, event: Literal["completed"]) -> Callable[[OnCompleted], OnCompleted]: ...
-    @overload
-    def on(self, event: Literal["retried", "failed"]) -> Callable[[OnFailure], OnFailure]: ...
-    @overload
-    def on(self, event: Literal["completed"], listener: OnCompleted) -> OnCompleted: ...
-    @overload
-    def on(self, event: Literal["retried", "failed"], listener: OnFailure) -> OnFailure: ...
-    def on(self, event: EventName, listener: Any = None) -> Any:
-        """Adds a `def` or `async def` that the worker calls once an attempt's end is stored. Also a decorator."""
-        listeners = self._listeners(event)
-
-        def register(listener: Any) -> Any:
-            if not callable(listener):
-                raise invalid_field("listener", listener, "a function")
-            if listener not in listeners:
-                listeners.append(listener)
-            return listener
-
-        return register if listener is None else register(listener)
-
-    def off(self, event: EventName, listener: Callable[[Any], object]) -> None:
-        if listener in (listeners := self._listeners(event)):
-            listeners.remove(listener)
-
-    def _listeners(self, event: str) -> list[Callable[[Any], Any]]:
-        if event not in self._client.hooks.listeners:
-            raise invalid_field("event", event, "completed, retried or failed")
-        return self._client.hooks.listeners[event]
 
     def declare_queue(
         self,
