@@ -17,7 +17,7 @@ interface Wait {
 
 export class WaitSteps {
   readonly #runner: StepRunner
-  /** The last request that creates or cancels each wait. */
+  /** The last request that creates or cancels each wait, or exchanges its signal. */
   readonly #requests = new Map<Call, Promise<unknown>>()
   readonly #cancelling = new Set<Call>()
   /** The waits in progress. A race removes its losers, and one that is awaited again gets a new entry. */
@@ -127,7 +127,11 @@ export class WaitSteps {
   /** Stores the wait unless it exists. Returns false if it stops before all of its children are sent. */
   async #create(call: Call, wait: Wait, earlier: Promise<unknown> | undefined): Promise<boolean> {
     const { journal, unsaved } = this.#runner
-    if (isCreated(call) && !this.#cancelling.has(call)) return true
+    if (isCreated(call) && !this.#cancelling.has(call)) {
+      // A race's loser that is awaited again can still be refusing or accepting a signal, which changes its outcome.
+      if (earlier && call.kind === 'wait') await earlier
+      return true
+    }
     // The save starts at once, because a later one can contain a cancellation that waits for this request.
     await Promise.all([earlier, unsaved.save()])
     if (isCreated(call)) return true
