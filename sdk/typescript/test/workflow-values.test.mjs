@@ -1,12 +1,12 @@
 // The guarantee: a workflow gets each result and error exactly as its step produced it, or the job fails.
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import fc from 'fast-check'
 import { Millpond, StepError, TerminalError } from 'millpond'
 import { z } from 'zod'
 
 import { describeError, restoreError } from '../dist/worker/steps/strict/errors.js'
+import { test, testInShards } from './support/shards.mjs'
 
 const app = new Millpond({ url: 'http://127.0.0.1:9' })
 let declared = 0
@@ -14,8 +14,7 @@ const run = (handler, options) =>
   app.workflow(`w${++declared}`, { retryLimit: 0, ...options }, (_, job) => handler(job)).run()
 const fail = (error) => () => Promise.reject(error)
 const caught = (error, use, options) => run((job) => job.step('s', fail(error)).catch(use), options)
-const { MILLPOND_TEST_HANDLERS = 500, MILLPOND_TEST_SEED = 1 } = process.env
-const runs = { numRuns: Number(MILLPOND_TEST_HANDLERS) / 2, seed: Number(MILLPOND_TEST_SEED) }
+const shards = { file: import.meta.url, count: 500 }
 
 const { value: values } = fc.letrec((tie) => ({
   value: fc.oneof(
@@ -31,7 +30,7 @@ const { value: values } = fc.letrec((tie) => ({
   )
 }))
 
-test('a result, and the fields of an error, are restored exactly', async () => {
+testInShards('a result, and the fields of an error, are restored exactly', shards, async ({ numRuns, seed }) => {
   let given
   const echo = app.workflow('echo', { retryLimit: 0 }, async (_, job) => {
     const error = await job.step('error', fail(Object.assign(new TypeError('no'), { detail: given }))).catch((e) => e)
@@ -41,32 +40,36 @@ test('a result, and the fields of an error, are restored exactly', async () => {
     given = value
     assert.deepEqual(await echo.run(), [value, value, true])
   })
-  await fc.assert(property, runs)
+  await fc.assert(property, { numRuns: Math.ceil(numRuns / 2), seed })
 })
 
-test('a test of a restored error is right or refused, whatever a deploy renames or lists', () => {
-  const hierarchy = (names) => {
-    const named = (index, Base) => Object.defineProperty(class extends Base {}, 'name', { value: names[index] })
-    const [a, b] = [named(0, Error), named(1, RangeError)]
-    const c = named(2, a)
-    return [a, b, c, named(3, c), Error, RangeError]
+testInShards(
+  'a test of a restored error is right or refused, whatever a deploy renames or lists',
+  shards,
+  ({ numRuns, seed }) => {
+    const hierarchy = (names) => {
+      const named = (index, Base) => Object.defineProperty(class extends Base {}, 'name', { value: names[index] })
+      const [a, b] = [named(0, Error), named(1, RangeError)]
+      const c = named(2, a)
+      return [a, b, c, named(3, c), Error, RangeError]
+    }
+    const release = fc.record({
+      names: fc.array(fc.constantFrom('e', 'n', 's'), { minLength: 4, maxLength: 4 }),
+      listed: fc.subarray([0, 1, 2, 3])
+    })
+    const property = fc.property(release, release, fc.nat(5), fc.nat(5), (before, after, thrown, tested) => {
+      const [old, current] = [hierarchy(before.names), hierarchy(after.names)]
+      const keys = (classes, { listed }) => new Map(listed.map((index) => [`key${index}`, classes[index]]))
+      const stored = JSON.stringify(describeError(new old[thrown]('no'), keys(old, before)))
+      let isRefused = false
+      const error = restoreError(JSON.parse(stored), keys(current, after), () => (isRefused = true))
+      const isInstance = error instanceof current[tested]
+      if (tested > 3 || (before.listed.includes(tested) && after.listed.includes(tested))) assert.ok(!isRefused)
+      assert.ok(isRefused || isInstance === new old[thrown]() instanceof old[tested])
+    })
+    fc.assert(property, { numRuns: numRuns * 2, seed })
   }
-  const release = fc.record({
-    names: fc.array(fc.constantFrom('e', 'n', 's'), { minLength: 4, maxLength: 4 }),
-    listed: fc.subarray([0, 1, 2, 3])
-  })
-  const property = fc.property(release, release, fc.nat(5), fc.nat(5), (before, after, thrown, tested) => {
-    const [old, current] = [hierarchy(before.names), hierarchy(after.names)]
-    const keys = (classes, { listed }) => new Map(listed.map((index) => [`key${index}`, classes[index]]))
-    const stored = JSON.stringify(describeError(new old[thrown]('no'), keys(old, before)))
-    let isRefused = false
-    const error = restoreError(JSON.parse(stored), keys(current, after), () => (isRefused = true))
-    const isInstance = error instanceof current[tested]
-    if (tested > 3 || (before.listed.includes(tested) && after.listed.includes(tested))) assert.ok(!isRefused)
-    assert.ok(isRefused || isInstance === new old[thrown]() instanceof old[tested])
-  })
-  fc.assert(property, { ...runs, numRuns: runs.numRuns * 4 })
-})
+)
 
 test('toJSON is followed, and a handle is restored', async () => {
   class Row {

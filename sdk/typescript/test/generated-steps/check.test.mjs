@@ -4,7 +4,6 @@
 // job, and resumes it. MILLPOND_TEST_HANDLERS sets the number of workflows, and MILLPOND_TEST_SEED the seed.
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import fc from 'fast-check'
 import { Millpond } from 'millpond'
@@ -12,6 +11,7 @@ import { Millpond } from 'millpond'
 import { jobKind } from '../../dist/queues/handler.js'
 import { Attempt } from '../../dist/worker/attempt.js'
 import { fakeConnection, manualClock } from '../support/clock.mjs'
+import { testInShards } from '../support/shards.mjs'
 import { cases, interpret } from './handlers.mjs'
 import { MemoryServer } from './memory-server.mjs'
 
@@ -22,6 +22,7 @@ const changes = fc.record({
   at: fc.nat(),
   waits: fc.nat(3)
 })
+const unwrap = (error) => (error.message === 'wrapped' ? unwrap(error.cause) : error)
 
 class World {
   clock = manualClock()
@@ -33,7 +34,7 @@ class World {
   activity = []
   /** The message of the last run's departure. */
   departure
-  /** Whether the last run has failed with the error that a release added. */
+  /** Whether the last run has failed with the error that a release added, which the handler may have wrapped. */
   hasThrown = false
   #signalled = new Set()
   #runs = 0
@@ -99,7 +100,7 @@ class World {
     const request = json ? JSON.parse(json) : (body ?? { ...query, number: path.split('/').at(-2) })
     this.activity.push(route)
     if (route === 'fail' && request.jobs[0].departed) this.departure = request.jobs[0].output.message
-    if (route === 'fail') this.hasThrown = request.jobs[0].output.message === 'a new bug'
+    if (route === 'fail') this.hasThrown = unwrap(request.jobs[0].output).message === 'a new bug'
     if (route !== 'sampleWaiting') return JSON.parse(JSON.stringify(this.server.respond(route, request)))
     return {
       jobs: [{ queue: 'q', id: 'job', workflow: WORKFLOW }],
@@ -183,12 +184,15 @@ async function runUntilWaiting(given, runs) {
   return world
 }
 
-test('a check reports a job exactly when resuming it departs, or for an error that it throws, and changes nothing', async () => {
-  const { MILLPOND_TEST_HANDLERS = 150, MILLPOND_TEST_SEED = 1 } = process.env
-  const verdicts = new Set()
-  const property = fc.asyncProperty(cases, changes, async (given, change) => {
-    verdicts.add(await checkAndResume(given, change))
-  })
-  await fc.assert(property, { numRuns: Number(MILLPOND_TEST_HANDLERS), seed: Number(MILLPOND_TEST_SEED) })
-  assert.ok(['departure', 'error', 'sound'].every((verdict) => verdicts.has(verdict)))
-})
+testInShards(
+  'a check reports a job exactly when resuming it departs, or for an error that it throws, and changes nothing',
+  { file: import.meta.url, count: 150 },
+  async (shard) => {
+    const verdicts = new Set()
+    const property = fc.asyncProperty(cases, changes, async (given, change) => {
+      verdicts.add(await checkAndResume(given, change))
+    })
+    await fc.assert(property, shard)
+    assert.ok(['departure', 'error', 'sound'].every((verdict) => verdicts.has(verdict)))
+  }
+)

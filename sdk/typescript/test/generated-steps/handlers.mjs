@@ -17,7 +17,19 @@ const step = node('step', {
   ignoresKey: fc.boolean()
 })
 const sleep = node('sleep', { ...common, ms: length })
-const wait = node('wait', { ...common, signalMs: length, timeoutMs: fc.constantFrom(undefined, 50, DAY / 2) })
+/** A workflow's schema for a signal. Without `takesMs`, its validator is synchronous. */
+const schema = node('schema', {
+  takesMs: fc.constantFrom(undefined, undefined, 0, 5, 40, 1500),
+  // When the signals that it refuses are sent, and the run from which a release accepts them.
+  invalidMs: some(fc.oneof(fc.constant(0), length), 0, 2),
+  acceptsFromRun: fc.constantFrom(Infinity, Infinity, 2, 3, 5)
+})
+const wait = node('wait', {
+  ...common,
+  signalMs: length,
+  timeoutMs: fc.constantFrom(undefined, 50, DAY / 2),
+  schema: fc.option(schema, { freq: 3 })
+})
 const call = node('call', {
   ...common,
   children: some(node('child', { ms: length, fails: fc.constantFrom(false, false, false, true) }), 0, 3),

@@ -4,11 +4,29 @@ import assert from 'node:assert/strict'
 
 export const RETRY_LIMIT = 3
 const RETRY_DELAY_MS = 1000
+/** Signals are steps of the journal too, so their numbers must differ from those in `steps`. */
+const FIRST_SIGNAL_NUMBER = 10_000
 
 const milliseconds = (duration) => Math.round(parseFloat(duration) * 1000)
+const deadlineOf = ({ start_time, duration }) => (duration ? Date.parse(start_time) + milliseconds(duration) : Infinity)
+const isInTime = (signal, wait) => Date.parse(signal.signal_time) < deadlineOf(wait)
+const byNumber = (a, b) => a.signal_number - b.signal_number
+
+function refusedStep({ name, result, signal_number: number, signal_time: start_time }) {
+  return { kind: 'signal', name, occurrence: number, number, state: 'pending', refused: true, result, start_time }
+}
+
+/** Removes a wait's signal, and returns it. */
+function takeSignal(wait) {
+  const { name, result, signal_number, signal_time } = wait
+  Object.assign(wait, { result: undefined, signal_number: undefined, signal_time: undefined })
+  return { name, result, signal_number, signal_time }
+}
 
 export class MemoryServer {
   steps = []
+  /** No wait gets one of these, unless it asks for it by number. */
+  refusedSignals = []
   state = 'ready'
   retryCount = 0
   workflow
@@ -39,7 +57,7 @@ export class MemoryServer {
       resumed: this.#resumes,
       retryLimit: RETRY_LIMIT,
       expireInMs: 900_000,
-      stepCount: steps.length
+      stepCount: steps.length + this.refusedSignals.length
     }
   }
 
@@ -47,7 +65,8 @@ export class MemoryServer {
     if (route === 'call') return { outcome: 'found', step: this.#call(body) }
     if (route === 'job') return this.#read()
     if (route === 'children') return this.#outcomes(body)
-    if (route === 'steps') return { steps: this.steps, linger: this.#linger }
+    if (route === 'steps')
+      return { steps: [...this.steps, ...this.refusedSignals.map(refusedStep)], linger: this.#linger }
     if (route === 'step')
       return { results: body.steps.map((write) => ({ outcome: 'found', step: this.#store(write) })) }
     if (route === 'wake') {
@@ -67,9 +86,9 @@ export class MemoryServer {
     return copy
   }
 
-  signal(name) {
-    this.#signalCount += 1
-    this.#offer({ name, result: this.#signalCount, signal_number: this.#signalCount, signal_time: this.#time() })
+  signal(name, result = this.#signalCount + 1) {
+    const signal_number = FIRST_SIGNAL_NUMBER + this.#signalCount++
+    this.#offer({ name, result, signal_number, signal_time: this.#time() })
   }
 
   fail(isTerminal) {
@@ -182,14 +201,42 @@ export class MemoryServer {
     return { children: all.slice(start, start + 2), next_page_token: all[start + 2] && start + 2 }
   }
 
-  #amend(step, { order, replay, cancel }) {
+  #amend(step, { order, replay, cancel, refuse_signal, accept_signal }) {
     if (step.order) return step
+    if (refuse_signal && !step.superseded) this.#refuseSignal(step, refuse_signal)
+    if (accept_signal && !step.superseded) this.#acceptSignal(step, accept_signal)
     if (order) Object.assign(step, { order, replay: replay ?? step.replay })
     if (!cancel || step.superseded) return step
     Object.assign(step, { state: 'cancelled', superseded: true })
-    const { name, result, signal_number, signal_time } = step
-    if (signal_number) this.#offer({ name, result, signal_number, signal_time })
+    if (step.signal_number) this.#offer(takeSignal(step))
     return step
+  }
+
+  /** The wait goes on as if the signal had never arrived. */
+  #refuseSignal(wait, number) {
+    if (wait.signal_number !== number) return
+    this.refusedSignals = [...this.refusedSignals, takeSignal(wait)].sort(byNumber)
+    Object.assign(wait, { state: 'pending', end_time: undefined })
+    const deadline = deadlineOf(wait)
+    const hasExpired = deadline <= this.#clock.now()
+    const next = this.#signals.find(({ name }) => name === wait.name)
+    if (next && isInTime(next, wait)) {
+      this.#signals = this.#signals.filter((signal) => signal !== next)
+      this.#end(wait, { ...next, state: 'completed' })
+    } else if (hasExpired) {
+      this.#end(wait, { state: 'timed_out' })
+    }
+    if (hasExpired) wait.end_time = new Date(deadline).toISOString()
+  }
+
+  /** Any other signal that the wait holds goes back in line. */
+  #acceptSignal(wait, number) {
+    const signal = this.refusedSignals.find(({ signal_number }) => signal_number === number)
+    if (!signal || !isInTime(signal, wait)) return
+    this.refusedSignals = this.refusedSignals.filter((each) => each !== signal)
+    if (wait.signal_number) this.#offer(takeSignal(wait))
+    const end_time = new Date(Math.min(deadlineOf(wait), this.#clock.now())).toISOString()
+    Object.assign(wait, signal, { state: 'completed', end_time })
   }
 
   #offer(signal) {
@@ -197,7 +244,7 @@ export class MemoryServer {
       ({ kind, name, state }) => kind === 'wait' && name === signal.name && state === 'pending'
     )
     if (wait) this.#end(wait, { ...signal, state: 'completed' })
-    else this.#signals = [...this.#signals, signal].sort((a, b) => a.signal_number - b.signal_number)
+    else this.#signals = [...this.#signals, signal].sort(byNumber)
   }
 
   #endAfter(step, delayMs, fields) {

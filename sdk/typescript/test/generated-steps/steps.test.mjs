@@ -2,7 +2,6 @@
 // MILLPOND_TEST_HANDLERS sets their number, and MILLPOND_TEST_SEED the seed.
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import fc from 'fast-check'
 
@@ -12,6 +11,7 @@ import { Attempt } from '../../dist/worker/attempt.js'
 import { Session } from '../../dist/worker/session.js'
 import { enclosingStep } from '../../dist/worker/steps/run-step.js'
 import { fakeConnection, manualClock } from '../support/clock.mjs'
+import { test, testInShards } from '../support/shards.mjs'
 import { Checker } from './checker.mjs'
 import { cases, DAY, interpret } from './handlers.mjs'
 import { MemoryServer, RETRY_LIMIT } from './memory-server.mjs'
@@ -318,11 +318,14 @@ class Run {
   }
 }
 
-test('a handler takes one path, however often its job is suspended, retried or moved', async () => {
-  const { MILLPOND_TEST_HANDLERS = 500, MILLPOND_TEST_SEED = 1 } = process.env
-  const property = fc.asyncProperty(cases, (given) => new World(given).workJob())
-  await fc.assert(property, { numRuns: Number(MILLPOND_TEST_HANDLERS), seed: Number(MILLPOND_TEST_SEED) })
-})
+testInShards(
+  'a handler takes one path, however often its job is suspended, retried or moved',
+  { file: import.meta.url, count: 500 },
+  async (shard) => {
+    const property = fc.asyncProperty(cases, (given) => new World(given).workJob())
+    await fc.assert(property, shard)
+  }
+)
 
 test('a step that loses to the timeout of a call does not run again after a suspension', async () => {
   const slow = { type: 'step', takesMs: [1500], failures: 0 }

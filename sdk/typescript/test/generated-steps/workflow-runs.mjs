@@ -6,6 +6,8 @@ import { Checker } from './checker.mjs'
 import { interpret } from './handlers.mjs'
 
 export const RETRIES = 2
+/** The data of a signal that a schema refuses. */
+export const INVALID = 'invalid'
 const never = () => new Promise(() => {})
 const isRacing = (site) => /\|\d+$/.test(site)
 const outcomeOf = (error) =>
@@ -16,7 +18,7 @@ export function isOwnError(output) {
   return /^(try \d+ of|wrapped$|call "[^"]*"(: job| \(| timed out)|the wait for signal)/.test(output?.message)
 }
 
-/** One job, and what the services that it calls have seen. `host` has `scale(ms)`, `pause(ms)`, `signal(name, ms)` and `child(data)`. */
+/** One job, and what the services that it calls have seen. `host` has `scale(ms)`, `pause(ms)`, `signal(name, ms, data)` and `child(data)`. */
 export class WorkflowJob {
   problems = []
   tries = new Map()
@@ -65,9 +67,9 @@ export class WorkflowRun {
   }
 
   call(statement, site) {
-    const { type, ms, signalMs, timeoutMs, children, settled } = statement
+    const { type, ms, timeoutMs, children, settled } = statement
     const context = this.#context
-    const { host, signalled } = this.#job
+    const { host } = this.#job
     const isChanged = site === this.#change
     const name = isChanged && !children?.length ? `${site} renamed` : site
     this.#seenBefore.set(site, [...this.#seen])
@@ -86,9 +88,7 @@ export class WorkflowRun {
         )
       )
     }
-    if (!signalled.has(site)) host.signal(site, signalMs)
-    signalled.add(site)
-    return this.observe(site, context.receiveSignal(name, options))
+    return this.observe(site, this.#wait(statement, site, name, options))
   }
 
   observe(site, promise) {
@@ -141,6 +141,25 @@ export class WorkflowRun {
     const running = [...this.#running].filter((each) => !this.#lost.has(each))
     this.check(() => assert.deepEqual(running, [], `${site} failed beside them`))
     return Promise.reject(error)
+  }
+
+  #wait({ signalMs, schema }, site, name, options) {
+    const { host, signalled } = this.#job
+    if (!signalled.has(site)) {
+      for (const ms of schema?.invalidMs ?? []) host.signal(site, ms, INVALID)
+      host.signal(site, signalMs)
+    }
+    signalled.add(site)
+    if (!schema) return this.#context.receiveSignal(name, options)
+    const accepts = (value) => value !== INVALID || this.number >= schema.acceptsFromRun
+    const verdict = (value) => (accepts(value) ? { value } : { issues: [{ message: 'is invalid' }] })
+    const slowVerdict = (value) => Promise.resolve(host.pause(schema.takesMs)).then(() => verdict(value))
+    const validate = schema.takesMs === undefined ? verdict : slowVerdict
+    const standard = { '~standard': { version: 1, vendor: 'test', validate } }
+    return this.#context.receiveSignal(name, { ...options, schema: standard }).then((value) => {
+      this.check(() => assert.ok(accepts(value), `${site} got a signal that its schema refuses`))
+      return value
+    })
   }
 
   #step({ takesMs, failures, retries, queryMs }, site, name) {

@@ -53,18 +53,18 @@ test('generated workflows keep their guarantee on a server', async () => {
     const job = new WorkflowJob(given, {
       scale,
       pause: (ms) => (ms > 0 ? setTimeout(scale(ms)) : undefined),
-      signal: (name, ms) => void setTimeout(scale(ms)).then(async () => send(await sending, name)),
+      signal: (name, ms, data) => void setTimeout(scale(ms)).then(async () => send(await sending, name, data)),
       child: (data) => child.prepare(data)
     })
     job.events = 0
     // A failed job refuses a signal, which its retry then needs.
     const refused = []
-    const send = (handle, name) => handle.sendSignal(name).catch(() => refused.push(name))
+    const send = (handle, name, data) => handle.sendSignal(name, data).catch(() => refused.push([name, data]))
     const sending = workflow.enqueue(jobs.push(job) - 1)
     const handle = await sending
     const ended = () =>
       eventually('the job ends', async () => {
-        for (const name of refused.splice(0)) await send(handle, name)
+        for (const [name, data] of refused.splice(0)) await send(handle, name, data)
         const stored = await handle.get()
         return stored.finishTime && stored
       })

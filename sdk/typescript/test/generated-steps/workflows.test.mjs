@@ -5,7 +5,6 @@
 // stops, crashes and a deploy. MILLPOND_TEST_HANDLERS sets their number, and MILLPOND_TEST_SEED the seed.
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import fc from 'fast-check'
 
@@ -13,12 +12,16 @@ import { jobKind } from '../../dist/queues/handler.js'
 import { Attempt } from '../../dist/worker/attempt.js'
 import { Session } from '../../dist/worker/session.js'
 import { fakeConnection, manualClock } from '../support/clock.mjs'
+import { test, testInShards } from '../support/shards.mjs'
 import { cases, DAY } from './handlers.mjs'
 import { MemoryServer } from './memory-server.mjs'
-import { isOwnError, RETRIES, WorkflowJob, WorkflowRun } from './workflow-runs.mjs'
+import { INVALID, isOwnError, RETRIES, WorkflowJob, WorkflowRun } from './workflow-runs.mjs'
 
 const RUNS_MAX = 500
 const never = () => new Promise(() => {})
+
+// Every request for the journal would otherwise copy ten frames of each stored error.
+Error.stackTraceLimit = 1
 
 class World {
   clock = manualClock()
@@ -33,7 +36,7 @@ class World {
     this.job = new WorkflowJob(given, {
       scale: (ms) => ms,
       pause: (ms) => (ms > 0 ? new Promise((resolve) => clock.setTimeout(resolve, ms)) : undefined),
-      signal: (name, ms) => clock.setTimeout(() => server.signal(name), ms),
+      signal: (name, ms, data) => clock.setTimeout(() => server.signal(name, data), ms),
       child: (data) => ({ queue: 'children', data })
     })
   }
@@ -61,6 +64,7 @@ class World {
       clock.fireNext()
     }
     this.run.isOver = true
+    for (const { name, result } of server.refusedSignals) assert.equal(result, INVALID, `a valid ${name} was refused`)
   }
 
   #startRun() {
@@ -125,10 +129,25 @@ function checkSettlement(route, { jobs: [{ departed, output }], terminal }, chan
   else if (route === 'fail') assert.ok(isOwnError(output) && terminal, output.message)
 }
 
-test('a workflow takes one path through replays, crashes, a deploy and a manual retry', async () => {
-  const { MILLPOND_TEST_HANDLERS = 200, MILLPOND_TEST_SEED = 1 } = process.env
-  const property = fc.asyncProperty(cases, async (given) => {
-    for (const mode of ['straight', 'replays', 'faults']) await new World(given, mode).workJob()
-  })
-  await fc.assert(property, { numRuns: Number(MILLPOND_TEST_HANDLERS), seed: Number(MILLPOND_TEST_SEED) })
+testInShards(
+  'a workflow takes one path through replays, crashes, a deploy and a manual retry',
+  { file: import.meta.url, count: 200 },
+  async (shard) => {
+    const property = fc.asyncProperty(cases, async (given) => {
+      for (const mode of ['straight', 'replays', 'faults']) await new World(given, mode).workJob()
+    })
+    await fc.assert(property, shard)
+  }
+)
+
+test("a race's loser that is awaited again while it accepts a refused signal gets that signal in every run", async () => {
+  const winner = { type: 'wait', signalMs: 0 }
+  const loser = { type: 'wait', signalMs: 10, schema: { invalidMs: [0], acceptsFromRun: 3 } }
+  const body = [
+    { type: 'first', calls: [winner, loser], thenAwaitsAll: true },
+    { type: 'sleep', ms: DAY }
+  ]
+  // One of these crashes leaves the loser with the valid signal, before the handler's receipt is stored.
+  for (let at = 0; at < 30; at++)
+    await new World({ body, faults: [{ type: 'crash', at }], latenciesMs: [30] }, 'faults').workJob()
 })
