@@ -13,7 +13,15 @@ import pytest
 from sample_codec import Scrambler
 from support import WAIT, SecuredServer, eventually
 
-from millpond import CheckProblem, Millpond, MillpondError, RetryAfterError, TerminalError, current_workflow
+from millpond import (
+    CheckProblem,
+    Millpond,
+    MillpondError,
+    RetryAfterError,
+    SnoozeError,
+    TerminalError,
+    current_workflow,
+)
 from millpond._operation import run
 from millpond._tasks.execution import FETCH_FIELDS, Execution, settle_request
 
@@ -180,6 +188,11 @@ def test_a_stored_failure_or_a_chosen_outcome_is_no_error_of_the_code(app, relea
     assert check(lambda _: RetryAfterError("later", delay=1)) == []
     assert check(lambda _: ZeroDivisionError("division by zero")) == ["error"]
 
+    def snooze(stored):
+        raise SnoozeError(1) from stored
+
+    assert check(snooze) == ["refused"]
+
 
 def test_an_error_of_the_code_hides_values_under_a_codec(server):
     with Millpond(url=server.url, codec=Scrambler()) as app, Millpond(url=server.url, codec=Scrambler()) as release:
@@ -229,6 +242,63 @@ def test_the_error_of_a_job_that_waits_for_a_retry_is_no_problem(app, release):
     assert (report.checked, report.problems) == (1, [])
     release.workflow(name="order")(lambda: order("charge"))
     assert found(release.check_waiting_jobs()) == [("order", "departure", "pay", 1)]
+
+
+@pytest.mark.parametrize("wrap", [lambda error: error, lambda error: ExceptionGroup("several", [error])])
+def test_another_error_of_a_job_that_waits_for_a_retry_is_a_problem(app, release, wrap):
+    errors = [OSError("token=a"), OSError("token=b"), OSError("other"), ValueError("token=a")]
+
+    def order():
+        current_workflow().step("pay", int)
+        raise wrap(errors.pop(0))
+
+    app.workflow(name="order", retry_delay=3600)(order).enqueue()
+    work(app)
+    release.workflow(name="order")(order)
+    # The first differs only in a credential, which is not stored.
+    assert [len(release.check_waiting_jobs().problems) for _ in range(3)] == [0, 1, 1]
+
+
+@pytest.mark.parametrize("history", ["no failure", "failed step", "failed attempt", "manual retry", "key_strict_fifo"])
+def test_an_error_is_a_problem_for_a_waiting_or_signalled_job_after_any_history(app, release, history):
+    failures = {history: TerminalError("blip") if history == "manual retry" else OSError("blip")}
+    policy = history if history == "key_strict_fifo" else "standard"
+
+    def fail_once_in(place):
+        if place in failures:
+            raise failures.pop(place)
+
+    def declare(app, bug=None):
+        async def reserve():
+            fail_once_in("failed step")
+
+        async def beside_the_wait():
+            if bug:
+                raise bug
+
+        @app.workflow(name="order", queue="orders", policy=policy, retry_delay=0, retry_backoff=False)
+        async def order():
+            await current_workflow().astep("reserve", reserve)
+            fail_once_in("failed attempt"), fail_once_in("manual retry")
+            await asyncio.gather(current_workflow().areceive_signal("paid"), beside_the_wait())
+
+        return order
+
+    def kinds_with(bug):
+        release._registry.tasks.clear()
+        declare(release, bug)
+        return [each.kind for each in release.check_waiting_jobs().problems]
+
+    handle = declare(app).using(singleton_key="key").enqueue()
+    work(app, "orders")
+    if history == "manual retry":
+        handle.retry()
+    eventually(lambda: work(app, "orders") or handle.get().status == "waiting")
+    assert kinds_with(None) == []
+    # The job has got past the error that it has stored.
+    assert kinds_with(OSError("blip")) == ["error"]
+    handle.send_signal("paid")
+    assert kinds_with(KeyError("total")) == ["error"]
 
 
 def test_stored_children_signals_and_results_are_compared(app, release):

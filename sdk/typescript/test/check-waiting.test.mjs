@@ -155,14 +155,16 @@ describe('checkWaitingJobs', { concurrency: true }, () => {
       assert.deepEqual(await checkWith(intended), [])
     }
     assert.match((await checkWith(() => new SnoozeError({ delayMs: 1 })))[0], /^refused .*snooze/)
+    assert.match((await checkWith((cause) => new SnoozeError({ delayMs: 1, cause })))[0], /^refused .*snooze/)
   })
 
-  test('a job that the deployed code has failed is no problem', async (t) => {
-    const handler = async (_, job) => {
-      await job.step('reserve', () => 1)
+  test('a job that the deployed code has failed is no problem, unless the error is another', async (t) => {
+    const throwing = (error) => async (_, job) => {
       await job.receiveSignal('paid')
-      throw new Error('out of stock')
+      await job.step('reserve', () => 1)
+      throw error
     }
+    const handler = throwing(new Error('out of stock'))
     const { name, admin, handles, check } = await leaveWaiting(t, { handler, options: { retryDelayMs: 3_600_000 } })
     await handles[0].sendSignal('paid')
     const deployed = admin.workflow(name, { logFailures: false, retryDelayMs: 3_600_000 }, handler)
@@ -171,7 +173,48 @@ describe('checkWaitingJobs', { concurrency: true }, () => {
     await workers.stop()
     const { checked, problems } = await check((app) => app.workflow(name, handler))
     assert.deepEqual([checked, problems], [1, []])
+    for (const other of [new Error('no plan'), new TypeError('out of stock')]) {
+      assert.match(messagesOf(await check((app) => app.workflow(name, throwing(other))))[0], /^error /)
+    }
   })
+
+  for (const history of ['no failure', 'a failed step', 'a failed attempt', 'a manual retry', 'key_strict_fifo']) {
+    test(`an error is a problem for a waiting or signalled job after ${history}`, async (t) => {
+      const name = `w${++names}`
+      const isFifo = history === 'key_strict_fifo'
+      const options = { logFailures: false, retryDelayMs: 0, retryBackoff: false, ...(isFifo && { policy: history }) }
+      let hasFailed = false
+      function failOnceIn(wanted, Type = Error) {
+        if (history !== wanted || hasFailed) return
+        hasFailed = true
+        throw new Type('blip')
+      }
+      const handler = (bug) => async (_, job) => {
+        await job.step('reserve', () => failOnceIn('a failed step'))
+        failOnceIn('a failed attempt')
+        failOnceIn('a manual retry', TerminalError)
+        const paid = job.receiveSignal('paid')
+        if (bug) throw bug
+        await paid
+      }
+      const task = shared.workflow(name, options, handler())
+      const handle = await task.enqueue(undefined, isFifo ? { singletonKey: 'key' } : {})
+      const workers = await shared.work({ tasks: [task], handleSignals: false })
+      if (history === 'a manual retry') await handle.result().catch(() => handle.retry())
+      await eventually('it waits', async () => (await handle.get()).status === 'waiting')
+      await workers.stop()
+      async function kindsWith(bug) {
+        const app = client(t)
+        app.workflow(name, options, handler(bug))
+        return (await app.checkWaitingJobs({ queues: [name] })).problems.map(({ kind }) => kind)
+      }
+      assert.deepEqual(await kindsWith(undefined), [])
+      // The job has got past the error that it has stored.
+      assert.deepEqual(await kindsWith(new Error('blip')), ['error'])
+      await handle.sendSignal('paid')
+      assert.deepEqual(await kindsWith(new TypeError('no total')), ['error'])
+    })
+  }
 
   test('with a codec, it does not quote the message of an error', async (t) => {
     const codec = codecOf('current')

@@ -65,6 +65,27 @@ def finding_of(execution: Execution) -> Finding | None:
     return _finding_after_steps(execution.error, steps.failures.raised, coder)
 
 
+def already_fails_with(job: Wire, error: BaseException | None) -> bool:
+    """Returns whether the deployed code has just failed the job with this error.
+
+    The state `retry` alone does not show that: it outlasts later suspensions, and a manual retry or a suspension under
+    `key_strict_fifo` also sets it.
+    """
+    if error is None or job["state"] != "retry" or "waiting_for" in job:
+        return False
+    stored = _headings(job.get("output"))
+    raised = _headings(stored_error(error))
+    # The groups of all TaskGroups have the same message, so only the member that is stored as a cause differs.
+    return stored == raised if isinstance(error, BaseExceptionGroup) else stored[:1] == raised[:1]
+
+
+def _headings(stored: object) -> list[tuple[object, object]]:
+    """Returns the name and message of a stored error, and of each of its causes."""
+    if not isinstance(stored, dict):
+        return []
+    return [(stored.get("name"), stored.get("message")), *_headings(stored.get("cause"))]
+
+
 def _finding_after_steps(error: BaseException, raised: Raised, coder: Coder) -> Finding | None:
     """Passing on a stored failure, or choosing an outcome such as a `TerminalError`, is the job's intended path."""
     # A TaskGroup cancels the calls beside an error, and keeps that cancellation as its context.

@@ -11,7 +11,7 @@ from .._operation import Operation, Sleep, run, wait_for
 from .._records import Wire
 from .._tasks.execution import Execution
 from .._tasks.registry import Registry
-from .findings import Finding, finding_of, prepare_replay, unreadable
+from .findings import Finding, already_fails_with, finding_of, prepare_replay, unreadable
 from .threads import SharedLoop, start
 
 # It covers the wait for a slow branch.
@@ -120,5 +120,4 @@ class _Replay:
         else:
             execution.run(self._loop)
         finding = finding_of(execution)
-        # A job that waits for a retry already fails under the deployed code.
-        return None if finding and finding.cause == "error" and job["state"] == "retry" else finding
+        return None if finding and finding.cause == "error" and already_fails_with(job, execution.error) else finding

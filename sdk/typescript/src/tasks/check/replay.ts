@@ -2,7 +2,7 @@
 
 import { until } from '../../base/clock.js'
 import { isObject, messageOf, TerminalError } from '../../base/errors.js'
-import { isError, redactText } from '../../base/stored-error.js'
+import { briefError, fieldOf, isError, redactText, storedError } from '../../base/stored-error.js'
 import { isTransient } from '../../http/connection.js'
 import { readOutcomes } from '../../queues/calls/requests.js'
 import { decodingErrorOf, type WorkContext } from '../../queues/handler.js'
@@ -45,9 +45,18 @@ export async function replay(session: Session, task: Task<never>, read: Job): Pr
     refusal = cause
     return Promise.resolve(undefined)
   }
+  let hasSnoozed = false
+  const attempt = async () => {
+    try {
+      return await task.attempt({ postpone }, job, context, steps)
+    } catch (error) {
+      // A worker refuses a snooze even if its cause is the error of a step, which `ownError` leaves out.
+      hasSnoozed = error instanceof SnoozeError
+      throw error
+    }
+  }
   // Middleware sees a suspension, whatever is found.
-  const handle = () =>
-    steps.run(() => task.attempt({ postpone }, job, context, steps)).catch((error: unknown) => journal.decide(error))
+  const handle = () => steps.run(attempt).catch((error: unknown) => journal.decide(error))
   const running = session.middleware.attempt.run({ job, jobs: [job], signal: journal.signal }, handle)
   try {
     await until(journal.deadline, running)
@@ -55,7 +64,11 @@ export async function replay(session: Session, task: Task<never>, read: Job): Pr
     journal.throwIfEnded()
     return undefined
   } catch (error) {
-    return error === journal.replayEnd ? thrownBy(steps, journal) : findingOf(error, journal)
+    if (error !== journal.replayEnd) return findingOf(error, journal)
+    // After an abort, what the handler throws can be a reaction to the check itself.
+    if (journal.signal.aborted) return undefined
+    if (hasSnoozed) return { cause: 'refusal', detail: 'a snooze must be thrown inside a step' }
+    return thrownBy(steps, journal, read)
   } finally {
     journal.decide(journal.replayEnd)
     steps.halt(journal.replayEnd)
@@ -106,15 +119,26 @@ function contextOf(session: Session, journal: ReadOnlyJournal, steps: HandlerSte
 }
 
 /** Returns the error of a workflow that has asked for every stored step. Rethrows an outage. */
-function thrownBy({ ownError }: HandlerSteps, { signal, hidesValues }: ReadOnlyJournal): Finding | undefined {
-  // After an abort, the error can be a reaction to the check itself.
-  if (!ownError || signal.aborted) return undefined
+function thrownBy({ ownError }: HandlerSteps, { hidesValues }: ReadOnlyJournal, job: Job): Finding | undefined {
+  if (!ownError) return undefined
   const { reason } = ownError
-  if (reason instanceof SnoozeError) return { cause: 'refusal', detail: 'a snooze must be thrown inside a step' }
   if (INTENDED.some((type) => reason instanceof type)) return undefined
   if (isTransient(reason)) throw reason
+  if (alreadyFailsWith(job, reason)) return undefined
   const name = isError(reason) ? reason.name : typeof reason
   return { cause: 'error', detail: hidesValues ? name : `${name}: ${redactText(messageOf(reason))}` }
+}
+
+/**
+ * Returns whether the deployed code has just failed the job with this error. The state `retry` alone does not show
+ * that: it outlasts later suspensions, and a manual retry or a suspension under `key_strict_fifo` also sets it.
+ */
+function alreadyFailsWith({ state, waitingFor, output }: Job, reason: unknown): boolean {
+  if (state !== 'retry' || waitingFor) return false
+  // A worker stores the brief form if the server refuses the whole error.
+  const stored = briefError(output)
+  const thrown = briefError(storedError(reason))
+  return stored !== undefined && ['name', 'message'].every((name) => fieldOf(stored, name) === fieldOf(thrown, name))
 }
 
 /** Rethrows an error that is neither a departure nor a refusal. */

@@ -107,8 +107,7 @@ async function verdictOn(registry: Registry, address: JobAddress): Promise<Verdi
     const job = await readWaiting(registry, address)
     if (typeof job === 'string') return job
     const finding = await findingOn(registry, job).catch(unreadable)
-    // A job that waits for a retry fails with the deployed code too.
-    if (!finding || (finding.cause === 'error' && job.state === 'retry')) return 'sound'
+    if (!finding) return 'sound'
     // A job that has ended meanwhile can have lost its steps.
     const later = await readWaiting(registry, address)
     return typeof later === 'string' ? later : finding
