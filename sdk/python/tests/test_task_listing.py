@@ -3,9 +3,11 @@
 import json
 import subprocess
 
-from support import BINARY, WAIT, eventually, extend_tasks, request
+from support import BINARY, WAIT, eventually, extend_tasks, request, unknown_field
 
-from millpond import current_job
+from millpond import Millpond, current_job
+from millpond._declarations import Declarations
+from millpond._operation import run
 
 
 def test_every_task_is_listed_and_runs_from_the_cli(tasks, server, worker):
@@ -52,6 +54,30 @@ def test_a_handler_is_listed_under_the_name_of_its_queue(tasks, server, worker):
         command = [BINARY, "task", "run", name, '{"a": 1}', "--wait", "--url", server.url]
         subprocess.run(command, check=True, timeout=WAIT)
         assert [job.output for job in tasks.app.job_queue(name).find_jobs(task=name)] == [[{"a": 1}]]
+
+
+def declare_with_a_spare_queue(url):
+    with Millpond(url=url) as app:
+        app.task(name="add", retry_limit=7)(lambda: None)
+        declared = app._registry.plan(["default", "spare"])["declarations"]
+        run(Declarations(app._client.connection, declared).apply(None))
+
+
+def test_a_queue_without_tasks_of_its_own_lists_the_others_only_on_request(app, server):
+    declare_with_a_spare_queue(server.url)
+    for query, queue in [("", "default"), ("?queue=spare", "spare")]:
+        listed = request(f"{server.url}/v1/tasks{query}")["tasks"]
+        assert [(each["name"], each["queue"]) for each in listed] == [("add", queue)]
+    subprocess.run([BINARY, "task", "run", "add", "--url", server.url], check=True, timeout=WAIT)
+    assert [job.task for job in app.job_queue("default").find_jobs()] == ["add"]
+    assert app.job_queue("spare").send({"task": "add"}).get().retry_limit == 7
+
+
+def test_an_older_server_gets_those_tasks_without_unlisted(app, proxy, logged):
+    proxy.before = lambda _, body: b'"unlisted"' in body and unknown_field("queues[1].unlisted")
+    declare_with_a_spare_queue(proxy.url)
+    assert app.job_queue("spare").send({"task": "add"}).get().retry_limit == 7
+    assert logged() == []
 
 
 def test_jobs_and_events_have_a_task_and_a_status(local, drain):

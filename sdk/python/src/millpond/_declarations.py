@@ -34,6 +34,8 @@ class QueueDeclaration(TypedDict, total=False):
     """Those of its `tasks` that are workflows."""
     handler: str
     """The one that takes every job's payload as it is."""
+    unlisted: bool
+    """Whether its `tasks` belong to other queues, so that the server lists them only if a request names this one."""
     keep_defaults: bool
     defaults: Wire
     """The application's replacements for the server's task defaults, such as Django's."""

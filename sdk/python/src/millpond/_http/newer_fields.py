@@ -20,6 +20,7 @@ _FIELDS = {
     "warnings": None,
     "running_steps": None,
     "handler": None,
+    "unlisted": None,
     "outage": "outage_on or a step's circuit_breaker=False has no effect",
     "discard": "discard_failed_chunks has no effect",
     "workflows": "this worker starts no workflow",

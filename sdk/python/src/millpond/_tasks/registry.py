@@ -280,6 +280,8 @@ class Registry:
         named = tasks.get(queue) or {name: options for each in tasks.values() for name, options in each.items()}
         with_options_first = sorted(named.items(), key=lambda item: not item[1])
         declaration["tasks"] = dict(with_options_first[:TASKS_PER_QUEUE])
+        if named and not tasks.get(queue):
+            declaration["unlisted"] = True
         if workflows := sorted(declaration["tasks"].keys() & self.workflows.keys()):
             declaration["workflows"] = workflows
         return declaration
