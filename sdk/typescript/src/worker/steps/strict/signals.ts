@@ -62,7 +62,8 @@ export class RefusedSignals implements SignalScreen {
     this.#offered.add(call)
     for (const signal of this.#refused.filter(({ name }) => name === call.name)) {
       const received = await this.#check(call, signal.result, schema)
-      if (!('value' in received.outcome) || !isCurrent()) continue
+      if (!('value' in received.outcome)) continue
+      if ((await this.#holdsEarlier(call, signal, schema)) || !isCurrent()) break
       await this.#store(call, { accept_signal: signal.number })
       // The wait can have timed out before this signal was sent.
       if (call.stored?.signalNumber !== signal.number) return undefined
@@ -70,6 +71,13 @@ export class RefusedSignals implements SignalScreen {
       return received
     }
     return undefined
+  }
+
+  /** Returns whether a wait holds an earlier signal that fits, as after a crash that followed its acceptance. */
+  async #holdsEarlier(call: Call, signal: Signal, schema: StandardSchema | undefined): Promise<boolean> {
+    const { state, signalNumber = Infinity, result } = call.stored ?? {}
+    if (state !== 'completed' || signalNumber > signal.number) return false
+    return 'value' in (await this.#check(call, result, schema)).outcome
   }
 
   /** An error of the validator itself fails the attempt. It gets a copy, since it may change its argument. */
