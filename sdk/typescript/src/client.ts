@@ -22,7 +22,7 @@ import type { Middleware } from './send/middleware.js'
 import { checkWaitingJobs, type CheckOptions, type CheckReport } from './tasks/check/report.js'
 import type { UncheckedInput } from './tasks/cost.js'
 import { JobHandle } from './tasks/handle.js'
-import type { Limit } from './tasks/limit.js'
+import type { Limit, LimitDeclaration } from './tasks/limit.js'
 import { optionsAndHandler, type WithoutSchema, type WithSchema } from './tasks/declaring.js'
 import type { TaskOptions } from './tasks/options.js'
 import { enqueueAll, FlowBuilder, type JobHandles } from './tasks/prepared.js'
@@ -159,10 +159,10 @@ export class Millpond {
   }
 
   /**
-   * Declares a rate limit that tasks can share. It sends no request: a sender creates it, and `work` updates it.
+   * Declares a rate, a concurrency or both for tasks to share. It sends no request: a sender creates it, and `work` updates it.
    * Without options, it only returns the handle.
    */
-  limit(name: string, options?: T.LimitOptions): Limit {
+  limit(name: string, options?: LimitDeclaration): Limit {
     if (options === undefined) return this.registry.queues.limits.get(name) ?? this.registry.queues.newLimit(name)
     return this.registry.declareLimit(name, options)
   }
@@ -224,7 +224,7 @@ export class Millpond {
     return this
   }
 
-  /** Calls `listener` when an attempt of this client's workers has ended in this way. */
+  /** Calls `listener` when an attempt of this client's workers starts, or has ended in this way. */
   on<Name extends keyof AttemptEvents>(name: Name, listener: Listener<Name>): this {
     checkFunction('listener', listener)
     this.#session.listeners.of(name).add(listener)

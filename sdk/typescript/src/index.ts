@@ -29,7 +29,7 @@ export {
   type NackOptions,
   type QueueOptions
 } from './queues/queue.js'
-export type { AttemptEvents, CompletedEvent, FailureEvent, Listener } from './send/events.js'
+export type { AttemptEvents, CompletedEvent, FailureEvent, Listener, StartedEvent } from './send/events.js'
 export type { Middleware, OutgoingJob, RunningAttempt } from './send/middleware.js'
 export type { CheckOptions, CheckProblem, CheckReport } from './tasks/check/report.js'
 export type { JobHandle } from './tasks/handle.js'

@@ -211,3 +211,10 @@ test('a schema before version 20 gets none of the options that would abort the t
   assert.match(sent, /retry_limit.*complete_job/)
   assert.doesNotMatch(sent, /declared_options|null_output|confirmed/)
 })
+
+test("a job has its task's delay and its retention for failures", async () => {
+  const task = app.task('kept', { delayMs: 3_600_000, deleteFailedAfterMs: 5000 })
+  const handle = await transact(() => task.enqueue(undefined, { db, deleteFailedAfterMs: 7000 }))
+  const { status, deleteFailedAfterMs } = await handle.get()
+  assert.deepEqual([status, deleteFailedAfterMs], ['deferred', 7000])
+})

@@ -113,6 +113,13 @@ const SOURCE = `import { Millpond, type JobHandle } from 'millpond'
   declare function summarize(doc: Doc, job: import('millpond').TaskJob): Promise<string>
   const limit: import('millpond').Limit = app.limit('model', { max: 90_000, perMs: 60_000 })
   type Summarize = import('millpond').Task<Doc, string>
+  app.task('one', { limit: app.limit('one', { groupConcurrency: 1 }), delayMs: 1, deleteFailedAfterMs: 0 })
+    .on('started', ({ job }) => is<string>()(job.id))
+  app.limit('both', { max: 1, perMs: 1000, concurrency: 1 })
+  // @ts-expect-error
+  app.limit('none', {})
+  // @ts-expect-error
+  app.limit('half', { concurrency: 1, perGroup: true })
   const priced = app.task('a', { limit, cost: (doc) => doc.tokens, defaultCost: 1000, circuitBreaker: true }, summarize)
   const inline = app.task('b', { limit, cost: (doc) => doc.tokens }, (doc: Doc, job) => job.id)
   is<Summarize>()(priced)

@@ -10,12 +10,11 @@ import { FetchTransport } from '../http/fetch-transport.js'
 import { HttpConnection, type Connection, type RequestOptions } from '../http/http-connection.js'
 import { checkApiKey, checkConnectOptions, checkFetchable, parseUrl } from '../http/options.js'
 import type { Cost } from '../tasks/cost.js'
-import type { Limit } from '../tasks/limit.js'
+import type { Limit, LimitDeclaration } from '../tasks/limit.js'
 import { SenderQueues } from '../tasks/sender-queues.js'
 import { checkDeclaredName, SENDER_OPTIONS, sendSettingsOf, type SendSettings } from '../tasks/sending.js'
 import type { InputOf, OutputOf, StandardSchema } from '../wire/schema.js'
 import type { SignalSchemas } from '../wire/step-types.js'
-import type { LimitOptions } from '../wire/types.js'
 import { Task, type TaskOptions } from './task.js'
 
 const CLIENT_OPTIONS = ['url', 'apiKey', 'environment', 'requestTimeoutMs', 'onWarning', 'codec']
@@ -59,10 +58,10 @@ export class Millpond {
   }
 
   /**
-   * Declares a rate limit that tasks can share. It sends no request: the first send creates it if it is missing.
+   * Declares a rate, a concurrency or both for tasks to share. It sends no request: the first send creates it if it is missing.
    * Without options, it only returns the handle.
    */
-  limit(name: string, options?: LimitOptions): Limit {
+  limit(name: string, options?: LimitDeclaration): Limit {
     if (options === undefined) return this.#queues.limits.get(name) ?? this.#queues.newLimit(name)
     const limit = this.#queues.newLimit(name, options)
     this.#queues.limits.set(name, limit)

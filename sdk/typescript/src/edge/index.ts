@@ -15,6 +15,14 @@ export type {
   SignalOptions,
   SignalSchemas
 } from '../wire/step-types.js'
-export type { Job, JobState, JobStatus, LimitInfo, LimitOptions, ResultOptions } from '../wire/types.js'
+export type {
+  ConcurrencyLimitOptions,
+  Job,
+  JobState,
+  JobStatus,
+  LimitInfo,
+  LimitOptions,
+  ResultOptions
+} from '../wire/types.js'
 export { Millpond, type ClientOptions } from './client.js'
 export type { EnqueueOptions, Task, TaskOptions } from './task.js'

@@ -7,7 +7,7 @@ import type { Connection } from '../http/connection.js'
 import { costOf, type CostOptions } from '../tasks/cost.js'
 import { JobHandle, type Sent } from '../tasks/handle.js'
 import { linkedQueues, type SenderQueues } from '../tasks/sender-queues.js'
-import { withDeclared, type Arguments, type SendSettings } from '../tasks/sending.js'
+import { optionsOfSend, type Arguments, type SendSettings } from '../tasks/sending.js'
 import { segment } from '../wire/paths.js'
 import { parse, type Json, type StandardSchema } from '../wire/schema.js'
 import type { SignalSchemas } from '../wire/step-types.js'
@@ -24,6 +24,8 @@ export interface TaskOptions
   schema?: StandardSchema
   /** The schema of each signal. The task's handles check the data, and refuse other names. Default: any. */
   signals?: SignalSchemas
+  /** Delays each job that has no `delayMs`, `startAt` or `debounceDelayMs` of its own, 0 to 100 years. Default: 0. */
+  delayMs?: number
   /** The task, or its name, that runs when a job fails for good, is cancelled or expires. Default: none. */
   onFailure?: { name: string } | string | null
 }
@@ -51,9 +53,9 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   /** Stores a job and returns its handle. Concurrent calls are stored in any order. */
   enqueue(...args: Arguments<Input, EnqueueOptions>): Promise<JobHandle<Json<Output>, Signals, Input>>
   async enqueue(input?: unknown, given?: EnqueueOptions): Promise<JobHandle<Json<Output>, Signals, Input>> {
-    const { schema, cost, job } = this.#settings
+    const { schema, cost } = this.#settings
     const text = encode('input', input)
-    const options = { ...withDeclared(job, given) }
+    const options = { ...optionsOfSend(this.#settings, given) }
     if ('db' in options) {
       const message = 'db is not an option of millpond/edge; to send in a transaction, use millpond'
       throw new MillpondError('unknown_field', message, { field: 'db' })

@@ -65,6 +65,13 @@ export function rethrowUnsupported(error: unknown, feature: string): never {
   throw new MillpondError(error.code, unsupported(feature), { ...error, cause: error })
 }
 
+/** Rewords the server's refusal of one of these options, which `context` follows in the message. Other errors stay. */
+export function namingUnsupported(error: unknown, options: readonly string[], context = ''): unknown {
+  const field = options.find((option) => isUnknownField(error, option))
+  if (field === undefined) return error
+  return new MillpondError('unknown_field', unsupported(field + context), { ...(error as MillpondError), field })
+}
+
 export function unsupported(feature: string): string {
   return `this Millpond server does not support ${feature}; upgrade it`
 }

@@ -6,7 +6,7 @@ import type { RunningAttempt } from '../send/middleware.js'
 import { failureOf } from '../wire/failure.js'
 import type { Steps, Waits } from '../wire/step-types.js'
 import type { ActiveJob, JobFailure, WorkflowVersion } from '../wire/types.js'
-import { announcer } from '../worker/announcer.js'
+import { announcer, announceStart } from '../worker/announcer.js'
 import { type Attempt, type WorkerKind } from '../worker/attempt.js'
 import { completeWithHandler, type CompleteOptions } from '../worker/completion.js'
 import type { Lease } from '../worker/lease.js'
@@ -190,7 +190,7 @@ export function jobKind<Data>(
       logbook?.end()
     }
   }
-  return { ...NATIVE_KIND, run, announce: announcer(false) }
+  return { ...NATIVE_KIND, run, announceStart, announce: announcer(false) }
 }
 
 /** @internal */
@@ -218,7 +218,7 @@ export function batchKind<Data>(
       return Array<Settlement>(leases.length).fill(rejection(reason))
     }
   }
-  return { ...NATIVE_KIND, run: withoutUndecoded(run), announce: announcer(false) }
+  return { ...NATIVE_KIND, run: withoutUndecoded(run), announceStart, announce: announcer(false) }
 }
 
 function withStepFailure(rejected: Settlement, stepFailure: StepFailure | undefined): Settlement {

@@ -1,9 +1,14 @@
-/** The events for the attempts that a client's workers have ended. */
+/** The events for the attempts of a client's workers. */
 
 import { callerNames } from '../base/callers.js'
 import { invalidField } from '../base/errors.js'
 import { isPromise } from '../wire/schema.js'
 import type { ActiveJob } from '../wire/types.js'
+
+export interface StartedEvent {
+  /** Its `retryCount` and `resumed` tell a retry and a resumed workflow from the first run. */
+  readonly job: ActiveJob
+}
 
 export interface CompletedEvent {
   readonly job: ActiveJob
@@ -23,11 +28,13 @@ export interface FailureEvent {
 }
 
 /**
- * Each is emitted once the server has stored the attempt's end. A snooze, a suspension, a stop's release and a lost
- * lease emit none. Listeners hold no slot, but the job's next event and a stop wait for them. Their errors go to the
- * worker's `onError`.
+ * All but `started` are emitted once the server has stored the attempt's end. A snooze, a suspension, a stop's release
+ * and a lost lease emit none. Listeners hold no slot, but the job's next event and a stop wait for them. Their errors go
+ * to the worker's `onError`.
  */
 export interface AttemptEvents {
+  /** A run of the handler begins, with its middleware and schema. It does not wait for the listeners. */
+  started: StartedEvent
   completed: CompletedEvent
   /** The attempt or a workflow's step failed, and will run again. */
   retried: FailureEvent
@@ -36,6 +43,12 @@ export interface AttemptEvents {
 }
 
 export type Listener<Name extends keyof AttemptEvents> = (event: AttemptEvents[Name]) => unknown
+
+type ListenersByName = { [Name in keyof AttemptEvents]: Set<Listener<Name>> }
+
+function noListeners(): ListenersByName {
+  return { started: new Set(), completed: new Set(), retried: new Set(), failed: new Set() }
+}
 
 let waitCount = 0
 
@@ -46,15 +59,12 @@ export class Listeners {
   readonly #waits = new Map<string, () => void>()
   /** Ends the wait for the listener that has yet to return. */
   #plainCaller: (() => void) | undefined
-  readonly #byName: { [Name in keyof AttemptEvents]: Set<Listener<Name>> } = {
-    completed: new Set(),
-    retried: new Set(),
-    failed: new Set()
-  }
+  readonly #ofClient = noListeners()
+  readonly #byQueue = new Map<string, ListenersByName>()
 
-  get isEmpty(): boolean {
-    const { completed, retried, failed } = this.#byName
-    return completed.size + retried.size + failed.size === 0
+  /** Returns whether an event of a job in this queue has a listener. */
+  has(name: keyof AttemptEvents, queue: string): boolean {
+    return this.#ofClient[name].size > 0 || Boolean(this.#byQueue.get(queue)?.[name].size)
   }
 
   /**
@@ -67,7 +77,8 @@ export class Listeners {
     report: (error: unknown) => void
   ): Promise<unknown> | undefined {
     const callAll = () => {
-      const calls = [...this.of(name)].flatMap((listener) => this.#call(listener, event, report) ?? [])
+      const listeners = [...this.#ofClient[name], ...(this.#byQueue.get(event.job.queue)?.[name] ?? [])]
+      const calls = listeners.flatMap((listener) => this.#call(listener, event, report) ?? [])
       return calls.length > 0 ? Promise.all(calls) : undefined
     }
     const { id } = event.job
@@ -112,9 +123,12 @@ export class Listeners {
     return wait().finally(() => this.#waits.delete(name))
   }
 
-  /** Returns the listeners of an event, which the caller may change. */
-  of<Name extends keyof AttemptEvents>(name: Name): Set<Listener<Name>> {
-    if (!Object.hasOwn(this.#byName, name)) throw invalidField('event', name, 'completed, retried or failed')
-    return this.#byName[name]
+  /** Returns the listeners of an event, for all queues or for one. The caller may change them. */
+  of<Name extends keyof AttemptEvents>(name: Name, queue?: string): Set<Listener<Name>> {
+    if (!Object.hasOwn(this.#ofClient, name)) throw invalidField('event', name, 'started, completed, retried or failed')
+    if (queue === undefined) return this.#ofClient[name]
+    const own = this.#byQueue.get(queue) ?? noListeners()
+    this.#byQueue.set(queue, own)
+    return own[name]
   }
 }

@@ -1,21 +1,28 @@
-/** A rate limit that several queues share. */
+/** A rate or a concurrency that several queues share. */
 
 import { checkBoolean, checkInteger, hasCode, invalidField, refuseUnknown } from '../base/errors.js'
 import { call } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
 import type { Method } from '../http/exchange.js'
-import { rethrowUnsupported } from '../http/server.js'
+import { isUnknownField, namingUnsupported, rethrowUnsupported } from '../http/server.js'
 import { checkFilters } from '../wire/filters.js'
 import { COST_MAX } from '../wire/request-limits.js'
 import type * as T from '../wire/types.js'
 import { checkDeclaredName } from './sending.js'
 
 const WINDOW_MAX_MS = 31 * 86_400_000
+const CONCURRENCY_MAX = 1_000_000
+const RATE = ['max', 'perMs', 'perGroup', 'countResumes'] as const
+const CONCURRENCY = ['concurrency', 'groupConcurrency'] as const
+/** Beside a concurrency, the server takes this rate to mean none, and counts no starts. */
+const NO_RATE = { max: COST_MAX, perMs: 1000 }
+
+export type LimitDeclaration = T.LimitOptions | T.ConcurrencyLimitOptions
 
 /** A named limit, from `Millpond.limit`. If it has options, it is created on first use. */
 export class Limit {
   readonly name: string
-  readonly #options: Required<T.LimitOptions> | undefined
+  readonly #options: T.LimitSettings | undefined
   readonly #declared: ReadonlyMap<string, Limit>
   readonly #connection: Connection
   readonly #create: () => Promise<unknown>
@@ -24,7 +31,7 @@ export class Limit {
   constructor(
     connection: Connection,
     name: string,
-    options: T.LimitOptions | undefined,
+    options: LimitDeclaration | undefined,
     declared: ReadonlyMap<string, Limit>,
     create: () => Promise<unknown>
   ) {
@@ -37,14 +44,16 @@ export class Limit {
   }
 
   /** The options that this client has declared, if any. The handle can be older than the declaration. */
-  get options(): Readonly<Required<T.LimitOptions>> | undefined {
+  get options(): Readonly<T.LimitSettings> | undefined {
     return this.#options ?? this.#declared.get(this.name)?.options
   }
 
   /** Creates or updates the limit as an operator would. Only job queues need it, since a task declares its limit. */
   async ensure(): Promise<T.LimitInfo> {
-    if (!this.options) throw invalidField('options', undefined, `max and perMs in limit('${this.name}', options)`)
-    return this.#request('PUT', '', this.options)
+    const { name, options } = this
+    if (!options)
+      throw invalidField('options', undefined, `max and perMs, or a concurrency, in limit('${name}', options)`)
+    return sendLimits((unset) => this.#request('PUT', '', { ...unset, ...options }))
   }
 
   /** Returns the limit's current options, use and holds. */
@@ -80,9 +89,44 @@ export class Limit {
   }
 }
 
-function withDefaults(options: T.LimitOptions): Required<T.LimitOptions> {
-  refuseUnknown(options, ['max', 'perMs', 'perGroup', 'countResumes'])
-  const { max, perMs, perGroup = false, countResumes = true } = options
+/**
+ * Sends whole limits: `null` removes a concurrency that the code no longer has. A server up to 0.5.0 refuses those fields,
+ * and gets the request again without them, unless a limit needs one.
+ */
+export async function sendLimits<Result>(send: (unset: object) => Promise<Result>): Promise<Result> {
+  try {
+    return await send({ concurrency: null, groupConcurrency: null })
+  } catch (error) {
+    if (!isUnknownField(error, ...CONCURRENCY)) throw error
+  }
+  return send({}).catch((error: unknown) => {
+    throw namingUnsupported(error, CONCURRENCY, ' in a named limit')
+  })
+}
+
+export function hasConcurrency(options: T.LimitConcurrency): boolean {
+  return CONCURRENCY.some((name) => options[name] !== undefined)
+}
+
+export function hasRate(options: T.LimitSettings): boolean {
+  return !hasConcurrency(options) || options.max !== NO_RATE.max || options.perMs !== NO_RATE.perMs
+}
+
+function withDefaults(options: LimitDeclaration): T.LimitSettings {
+  refuseUnknown(options, [...RATE, ...CONCURRENCY])
+  const concurrency: T.LimitConcurrency = {}
+  for (const name of CONCURRENCY) {
+    if (options[name] !== undefined) concurrency[name] = checkInteger(name, options[name], 1, CONCURRENCY_MAX)
+  }
+  if (options.max !== undefined || options.perMs !== undefined) return { ...rateOf(options), ...concurrency }
+  if (!hasConcurrency(options)) throw invalidField('max', undefined, 'max and perMs, concurrency or groupConcurrency')
+  for (const name of RATE) {
+    if (options[name] !== undefined) throw invalidField(name, options[name], 'none without max and perMs')
+  }
+  return { ...rateOf(NO_RATE), ...concurrency }
+}
+
+function rateOf({ max, perMs, perGroup = false, countResumes = true }: T.LimitRate): Required<T.LimitRate> {
   checkInteger('max', max, 1, COST_MAX)
   checkInteger('perMs', perMs, 1000, WINDOW_MAX_MS)
   checkBoolean('perGroup', perGroup)

@@ -7,7 +7,7 @@ import { JOB_DEFAULTS, pick, type SendSettings } from './sending.js'
 /** The options that a job has under the same name. */
 const STORED = [
   ...Object.keys(JOB_DEFAULTS),
-  ...['onFailure', 'onFailureTask', 'priority', 'cost', 'group', 'singletonKey', 'dedupKey']
+  ...['onFailure', 'onFailureTask', 'deleteFailedAfterMs', 'priority', 'cost', 'group', 'singletonKey', 'dedupKey']
 ]
 
 /** @internal Returns the fields that a job gets from its options. A job lacks those that are turned off. */

@@ -88,6 +88,11 @@ export interface TaskOptions<Input = unknown>
   logFailures?: boolean
   /** A 32-bit integer; higher runs first. Default: 0. */
   priority?: number
+  /**
+   * Delays each job from `enqueue` or `prepare` that has no `delayMs`, `startAt` or `debounceDelayMs` of its own, 0 to
+   * 100 years. It does not apply to retries, schedules, `onFailure` or the sends of job queues. Default: 0.
+   */
+  delayMs?: number
   /** Retries after the first attempt, 0 to 2^31 − 1. Default: 3. */
   retryLimit?: number
   /**

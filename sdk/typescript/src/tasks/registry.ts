@@ -2,10 +2,9 @@
 
 import { endOfTick } from '../base/clock.js'
 import { invalidField, MillpondError, refuseUnknown } from '../base/errors.js'
-import type { LimitOptions } from '../wire/types.js'
 import type { Session } from '../worker/session.js'
 import type { Worker } from '../worker/worker.js'
-import type { Limit } from './limit.js'
+import type { Limit, LimitDeclaration } from './limit.js'
 import { TASK_OPTIONS, type TaskOptions } from './options.js'
 import { LoneKeys } from './lone-keys.js'
 import { TaskQueues } from './queues.js'
@@ -66,7 +65,7 @@ export class Registry {
   }
 
   /** As for a task, a later tick replaces the declaration. Modules that agree can each declare the limit. */
-  declareLimit(name: string, options: LimitOptions): Limit {
+  declareLimit(name: string, options: LimitDeclaration): Limit {
     const limit = this.queues.newLimit(name, options)
     const earlier = JSON.stringify(this.queues.limits.get(name)?.options)
     if (this.#declaredInThisTick.has(`limit ${name}`) && earlier !== JSON.stringify(limit.options)) {

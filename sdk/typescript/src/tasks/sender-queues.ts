@@ -1,12 +1,12 @@
 /** Creates the queues that tasks send to, and their limits. It never changes one that exists. */
 
 import { warn } from '../base/connect-options.js'
-import { hasCode, MillpondError } from '../base/errors.js'
+import { hasCode, invalidField, MillpondError } from '../base/errors.js'
 import { call } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
-import { isUnknownField, rethrowUnsupported } from '../http/server.js'
+import { isUnknownField, namingUnsupported, rethrowUnsupported } from '../http/server.js'
 import type * as T from '../wire/types.js'
-import { Limit } from './limit.js'
+import { hasConcurrency, hasRate, Limit, sendLimits, type LimitDeclaration } from './limit.js'
 import { createQueue } from './older-server.js'
 import type { SendSettings } from './sending.js'
 
@@ -50,7 +50,7 @@ export class SenderQueues {
   }
 
   /** Returns a limit that is not in `limits` yet. */
-  newLimit(name: string, options?: T.LimitOptions): Limit {
+  newLimit(name: string, options?: LimitDeclaration): Limit {
     return new Limit(this.#connection, name, options, this.limits, () => this.declareLimits('ensure', [name]))
   }
 
@@ -61,6 +61,25 @@ export class SenderQueues {
   excessCost(task: string): number | undefined {
     const { limit, cost } = this.optionsOf(task)
     return limit && cost && cost > (this.limits.get(limit)?.options?.max ?? Infinity) ? cost : undefined
+  }
+
+  /** Returns whether a task has a limit with a concurrency, or one whose options are not declared here. */
+  mayShareConcurrency(task: string): boolean {
+    const { limit } = this.optionsOf(task)
+    if (!limit) return false
+    const options = this.limits.get(limit)?.options
+    return !options || hasConcurrency(options)
+  }
+
+  /** Throws if a task has a cost that its limit would ignore. The limit can be declared after the task. */
+  #checkCost(task: string): void {
+    const { limit, cost: defaultCost } = this.optionsOf(task)
+    const options = limit ? this.limits.get(limit)?.options : undefined
+    if (!options || hasRate(options)) return
+    const expected = `none, because the limit ${limit} of task ${task} has no max and perMs`
+    const cost = this.#settingsOf(task)?.cost
+    if (cost) throw invalidField('cost', cost, expected)
+    if (typeof defaultCost === 'number') throw invalidField('defaultCost', defaultCost, expected)
   }
 
   /** Runs `send` once its queues exist, and again if one has been deleted. */
@@ -114,6 +133,7 @@ export class SenderQueues {
     signal?: AbortSignal
   ): Promise<boolean> {
     const connection = this.#connection
+    for (const name of names) this.#checkCost(name)
     for (let start = 0; start < names.length; start += QUEUES_PER_REQUEST) {
       const page = names.slice(start, start + QUEUES_PER_REQUEST)
       const queues = page.map((queue) => ({
@@ -127,7 +147,7 @@ export class SenderQueues {
       } catch (error) {
         const isRefused = error instanceof MillpondError && NO_ROUTE.includes(error.status ?? 0)
         if (isRefused && !hasCode(error, 'credential_scope')) return false
-        throw namingQueue(error, page)
+        throw namingQueue(namingUnsupported(error, ['deleteFailedAfterMs']), page)
       }
       for (const { queue, warnings } of declared.results) {
         for (const text of warnings)
@@ -139,10 +159,7 @@ export class SenderQueues {
 
   /** A worker also names its workflows, so that the server can refuse one that still has the jobs of a task. */
   async #post(body: Declaration, signal: AbortSignal | undefined): Promise<Declared> {
-    const post = (queues: object[]) => {
-      const request = { body: { ...body, queues }, idempotent: true, untraced: true, signal }
-      return call<Declared>(this.#connection, 'POST', '/jobs:declare', request)
-    }
+    const post = (queues: Declaration['queues']) => this.#send({ ...body, queues }, signal)
     const isWorkflow = ({ queue }: { queue: string }) => this.#settingsOf(queue)?.version !== undefined
     if (body.mode === 'ensure' || !body.queues.some(isWorkflow)) return post(body.queues)
     try {
@@ -158,6 +175,18 @@ export class SenderQueues {
     }
   }
 
+  #send({ limits, ...rest }: Declaration, signal: AbortSignal | undefined): Promise<Declared> {
+    return sendLimits((unset) => {
+      const body = { ...rest, limits: limits?.map((limit) => ({ ...unset, ...limit })) }
+      return call<Declared>(this.#connection, 'POST', '/jobs:declare', {
+        body,
+        idempotent: true,
+        untraced: true,
+        signal
+      })
+    })
+  }
+
   /** Declares limits without a queue. */
   protected async declareLimits(
     mode: Mode,
@@ -167,8 +196,7 @@ export class SenderQueues {
   ): Promise<void> {
     const limits = this.#declarationsOf(names)
     if (!limits) return
-    const request = { body: { workerId, mode, queues: [], limits }, idempotent: true, untraced: true, signal }
-    await call(this.#connection, 'POST', '/jobs:declare', request).catch((error: unknown) =>
+    await this.#send({ workerId, mode, queues: [], limits }, signal).catch((error: unknown) =>
       rethrowUnsupported(error, 'named limits')
     )
   }

@@ -1,7 +1,8 @@
 /** The part of a task's declaration that its senders need. */
 
-import { checkObject, invalidField, isObject } from '../base/errors.js'
+import { checkInteger, checkObject, invalidField, isObject } from '../base/errors.js'
 import { DECLARED, toWire, type Declaring } from '../wire/convert.js'
+import { CENTURY_MS } from '../wire/request-limits.js'
 import type { StandardSchema } from '../wire/schema.js'
 import { checkName, checkSchema } from '../wire/signals.js'
 import type { SignalSchemas } from '../wire/step-types.js'
@@ -11,8 +12,8 @@ import { checkCostOptions, type Cost, type CostOptions } from './cost.js'
 const NAME = /^(?!\.\.?$)[\w.~-]{1,255}$/
 const DAY_MS = 86_400_000
 
-/** These have no defaults here, because servers before 0.5.0 refuse their fields. */
-const FAILURE = ['onFailure', 'onFailureTask'] as const
+/** These have no defaults here, because older servers refuse their fields. */
+const FAILURE = ['onFailure', 'onFailureTask', 'deleteFailedAfterMs'] as const
 const LIMITING = ['limit', 'cost', 'circuitBreaker'] as const
 export const NEWER = [...FAILURE, ...LIMITING]
 type NewerOption = (typeof NEWER)[number]
@@ -44,7 +45,7 @@ export const QUEUE_DEFAULTS: Required<Omit<T.JobQueueChanges, 'annotations' | 'f
 const JOB = [...Object.keys(JOB_DEFAULTS), ...FAILURE, 'priority']
 const SENT = [...JOB, 'cost']
 const QUEUE = [...Object.keys(QUEUE_DEFAULTS), ...NEWER, 'policy', 'fair', 'tierWeights']
-export const SENDER_OPTIONS = [...new Set(['schema', 'signals', ...JOB, ...QUEUE, 'defaultCost'])]
+export const SENDER_OPTIONS = [...new Set(['schema', 'signals', ...JOB, ...QUEUE, 'defaultCost', 'delayMs'])]
 
 /** A task that needs no input can be called without one. */
 export type Arguments<Input, Options> = undefined extends Input
@@ -55,6 +56,8 @@ export interface SendSettings {
   schema: StandardSchema | undefined
   signals: SignalSchemas | undefined
   cost: Cost | undefined
+  /** Not in `job`, because the server has no default delay to declare. */
+  delayMs: number | undefined
   job: T.SendOptions
   queue: T.JobQueueOptions
   /** Set for a workflow. */
@@ -72,9 +75,10 @@ export function sendSettingsOf(
     schema?: StandardSchema
     signals?: SignalSchemas
     onFailure?: unknown
+    delayMs?: number
   }
 ): SendSettings {
-  const { schema, signals, cost, defaultCost, ...rest } = options
+  const { schema, signals, cost, defaultCost, delayMs, ...rest } = options
   if (schema !== undefined) checkSchema('schema', schema)
   if (signals !== undefined) checkObject('signals', signals)
   for (const [name, each] of Object.entries(signals ?? {})) {
@@ -82,16 +86,25 @@ export function sendSettingsOf(
     checkSchema(`signals.${name}`, each)
   }
   checkCostOptions(options)
+  if (delayMs !== undefined) checkInteger('delayMs', delayMs, 0, CENTURY_MS)
   rest.onFailure = nameOf('onFailure', rest.onFailure, 'a task or its name')
   rest.limit = nameOf('limit', rest.limit, 'the result of limit() or its name')
   toWire(rest)
-  return { schema, signals, cost, job: pick(rest, JOB), queue: pick({ ...rest, cost: defaultCost }, QUEUE) }
+  return { schema, signals, cost, delayMs, job: pick(rest, JOB), queue: pick({ ...rest, cost: defaultCost }, QUEUE) }
 }
 
 export function pick(options: object, names: string[]): object {
   return Object.fromEntries(
     Object.entries(options).filter(([name, value]) => value !== undefined && names.includes(name))
   )
+}
+
+/** Returns the options of a job that a task sends itself. It has the task's delay unless the send says when it starts. */
+export function optionsOfSend({ job, delayMs }: SendSettings, given?: T.SendOptions): T.SendOptions {
+  const options = withDeclared(job, given)
+  if (delayMs && (options.delayMs ?? options.startAt ?? options.debounceDelayMs) === undefined)
+    options.delayMs = delayMs
+  return options
 }
 
 /** Returns the options of one job, with those of its task for the rest. A retry takes those from a later release. */

@@ -5,6 +5,7 @@ import { encode } from '../base/exact-json.js'
 import type { WorkContext } from '../queues/handler.js'
 import type { TaskSender } from '../queues/job-batches/types.js'
 import { JobQueue } from '../queues/job-queue.js'
+import type { AttemptEvents, Listener } from '../send/events.js'
 import type { InTransaction } from '../transactions/index.js'
 import { segment } from '../wire/paths.js'
 import { asJson, isPromise, parse, type Json } from '../wire/schema.js'
@@ -21,7 +22,7 @@ import { IMPLEMENT_OPTIONS, settingsOf, type ImplementOptions, type Settings, ty
 import { warnOfDiscardedOptions, warnOfReplacedHandler } from './redeclaring.js'
 import type { RefusedInputs } from './refused-inputs.js'
 import { linkedQueues } from './sender-queues.js'
-import { checkDeclaredName, pick, withDeclared, type Arguments } from './sending.js'
+import { checkDeclaredName, optionsOfSend, pick, type Arguments } from './sending.js'
 import { handlesOf, versionOf } from './workflow.js'
 
 /** Returning completes the job with that result, which must be JSON. Throwing fails the attempt. */
@@ -176,7 +177,7 @@ export class Task<
   enqueue(input?: unknown, given?: EnqueueOptions): Promise<JobHandle<Json<Output>, Signals, Input>> {
     return this.registry.sending(async () => {
       const text = encode('input', input)
-      const declared = withDeclared(this.settings.job, given)
+      const declared = optionsOfSend(this.settings, given)
       const job = { data: JSON.parse(text) as unknown, cost: declared.cost }
       const checking = this.checkAndPrice(job, 'input', text)
       if (checking) await checking
@@ -193,7 +194,7 @@ export class Task<
   /** Returns a job without sending it. The schema checks it when it is sent. */
   prepare(...args: Arguments<Input, T.SendOptions>): PreparedJob<Json<Output>>
   prepare(input?: unknown, given?: T.NewJob<unknown> & InTransaction): PreparedJob<Json<Output>> {
-    const options = withDeclared(this.settings.job, given)
+    const options = optionsOfSend(this.settings, given)
     if (given?.data !== undefined) throw invalidField('options.data', given.data, 'the input as the first argument')
     if (given?.db !== undefined) throw invalidField('db', given.db, 'it in enqueueAll or flow.enqueue instead')
     return new PreparedJob(this, { ...options, data: asJson(input) })
@@ -203,6 +204,19 @@ export class Task<
   job(id: string): JobHandle<Json<Output>, Signals, Input> {
     segment('id', id)
     return this.handle({ id })
+  }
+
+  /** Calls `listener` as `Millpond.on` does, but only for the jobs of this task, and after the client's listeners. */
+  on<Name extends keyof AttemptEvents>(name: Name, listener: Listener<Name>): this {
+    checkFunction('listener', listener)
+    this.registry.session.listeners.of(name, this.name).add(listener)
+    return this
+  }
+
+  /** Removes a listener that this task's `on` added. */
+  off<Name extends keyof AttemptEvents>(name: Name, listener: Listener<Name>): this {
+    this.registry.session.listeners.of(name, this.name).delete(listener)
+    return this
   }
 
   /**

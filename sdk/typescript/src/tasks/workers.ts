@@ -15,8 +15,9 @@ import {
 import { pauseBeforeRetry, STOP_MARGIN_MS } from '../http/retry.js'
 import { isUnknownField, unsupported } from '../http/server.js'
 import { BoundedRun } from '../worker/bounded-run.js'
+import { Cap } from '../worker/cap.js'
 import { Vitals } from '../worker/vitals.js'
-import { stopTimeoutMs, Worker, type StopOptions, type WorkerOptions } from '../worker/worker.js'
+import { CONCURRENCY_MAX, stopTimeoutMs, Worker, type StopOptions, type WorkerOptions } from '../worker/worker.js'
 import { isUnderFileWatcher } from './file-watcher.js'
 import { HealthProbe, type HealthOptions } from './health.js'
 import { taskKind } from './kind.js'
@@ -31,13 +32,19 @@ import type { Task } from './task.js'
 const SHUTDOWN_TIMEOUT_MS = 25_000
 const RENEW_INTERVAL_MS = 10_000
 const WORK_OPTIONS = [
-  ...['tasks', 'service', 'handleSignals', 'shutdownTimeoutMs', 'onError'],
+  ...['tasks', 'concurrency', 'service', 'handleSignals', 'shutdownTimeoutMs', 'onError'],
   ...['drain', 'maxMs', 'healthPort', 'healthHost']
 ]
 
 export interface WorkOptions extends Pick<WorkerOptions, 'onError' | 'drain' | 'maxMs'>, HealthOptions {
   /** The tasks to work, or their names. Default: all that have a handler. */
   tasks?: readonly (string | { name: string })[]
+  /**
+   * Maximum handler calls in flight over all these tasks, 1 to 10,000. Each task's own `concurrency` still applies, and
+   * tasks with ready jobs take turns. A handler keeps its slot until it returns or suspends, even after a timeout or a
+   * cancellation. Default: no limit.
+   */
+  concurrency?: number
   /**
    * The name of the service that owns the tasks' schedules, 1 to 255 characters. Such a schedule ends only when a worker
    * of that service runs without it and the worker that set it has gone. Default: none, and workers that share a task
@@ -70,6 +77,7 @@ export class TaskWorkers {
   readonly #schedules: TaskSchedules
   readonly #stopping = new AbortController()
   readonly #run: BoundedRun | undefined
+  readonly #cap: Cap | undefined
   readonly #probe: HealthProbe | undefined
   /** The workers that have started, by task. */
   readonly #started = new Map<string, Worker>()
@@ -85,10 +93,14 @@ export class TaskWorkers {
   /** @internal */
   constructor(registry: Registry, options: WorkOptions) {
     refuseUnknown(options, WORK_OPTIONS)
-    const { tasks, handleSignals = true, shutdownTimeoutMs = SHUTDOWN_TIMEOUT_MS, onError } = options
+    const { tasks, concurrency, handleSignals = true, shutdownTimeoutMs = SHUTDOWN_TIMEOUT_MS, onError } = options
     checkBoolean('handleSignals', handleSignals)
     if (onError !== undefined) checkFunction('onError', onError)
     this.timeoutMs = checkInteger('shutdownTimeoutMs', shutdownTimeoutMs, 0, TIMER_MAX_MS)
+    if (concurrency !== undefined) {
+      checkInteger('concurrency', concurrency, 1, CONCURRENCY_MAX)
+      this.#cap = new Cap(concurrency, () => registry.session.watchers.acknowledge())
+    }
     this.#run = BoundedRun.of(registry.session, options)
     this.#probe = HealthProbe.of(options, () => this.#problem())
     this.tasks = select(registry, tasks)
@@ -171,7 +183,7 @@ export class TaskWorkers {
 
   #problem(): string | undefined {
     for (const [name, { problem }] of this.#started) if (problem) return `task ${name}: ${problem}`
-    return undefined
+    return this.#isStopping ? undefined : this.#cap?.problem
   }
 
   /** Stops fetching and waits for running handlers. The client stays open. Default timeout: `shutdownTimeoutMs`. */
@@ -260,12 +272,16 @@ export class TaskWorkers {
     const onRefusal = (error: unknown) => defer(() => report(error))
     const refused = postponesRefusedInput ? new RefusedInputs(task.queue, onRefusal, this.#run?.drains) : undefined
     const kind = taskKind(session, task.attempt.bind(task, refused), task.settings, refused)
-    const vitals = this.#probe && new Vitals(task.settings.worker.concurrency ?? 1)
+    const concurrency = Math.min(task.settings.worker.concurrency ?? 1, this.#cap?.size ?? Infinity)
+    const vitals = this.#probe && new Vitals(concurrency)
     const options = {
       ...task.settings.worker,
+      concurrency,
       onError,
       batchSize: 1,
       run: this.#run,
+      cap: this.#cap,
+      sharesConcurrency: this.#registry.queues.mayShareConcurrency(task.name),
       vitals,
       workflow: () => task.workflow
     }

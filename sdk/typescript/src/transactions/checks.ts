@@ -4,7 +4,7 @@ import { checkInteger, invalidField, messageOf, MillpondError, refuseUnknown } f
 import { isJobId } from '../base/ids.js'
 import { fromWire } from '../wire/convert.js'
 import type { JobInput } from '../wire/parts.js'
-import { COST_MAX } from '../wire/request-limits.js'
+import { CENTURY_MS, COST_MAX } from '../wire/request-limits.js'
 import type { NewJob } from '../wire/types.js'
 
 const DATA_BYTES_MAX = 4 << 20
@@ -12,7 +12,6 @@ export const OUTPUT_BYTES_MAX = 1 << 20
 const TRACE_ENTRIES_MAX = 16
 const TRACE_BYTES_MAX = 8 << 10
 const DAY_MS = 86_400_000
-const CENTURY_MS = 36_525 * DAY_MS
 /** The escapes that `jsonb` refuses. An escaped backslash is matched so that it is skipped. */
 const ESCAPE = /\\(?:\\|u0000|ud[89a-f][0-9a-f]{2})/g
 
@@ -81,6 +80,7 @@ const CHECKS: Record<keyof NewJob<unknown>, Check | undefined> = {
   expireInMs: between(1000, 14 * DAY_MS),
   retentionMs: between(1000, CENTURY_MS),
   deleteAfterMs: between(0, CENTURY_MS),
+  deleteFailedAfterMs: between(0, CENTURY_MS),
   heartbeatMs: between(1000, 14 * DAY_MS),
   deadLetter: text(255),
   retryFactorPermille: between(1000, 1_000_000),

@@ -3,6 +3,7 @@
 import { invalidField, MillpondError } from '../base/errors.js'
 import { canonicalJobId, isJobId, newJobId } from '../base/ids.js'
 import type { Connection } from '../http/connection.js'
+import { unsupported } from '../http/server.js'
 import { withCarrier, withoutCarrier } from '../tracing/carrier.js'
 import type { Instrumentation } from '../tracing/instrumentation.js'
 import type { FlowJobInput, JobInput } from '../wire/parts.js'
@@ -159,6 +160,8 @@ async function adapted<Job extends JobInput>(
   jobs: Job[],
   carrier: TraceContext | undefined
 ): Promise<Job[]> {
+  if (jobs.some((job) => 'delete_failed_after' in job) && !(await transaction.supports('sql_options')))
+    throw new MillpondError('unknown_field', unsupported('deleteFailedAfterMs'), { field: 'deleteFailedAfterMs' })
   if (jobs.some((job) => job.declared_options) && !(await transaction.supports('sql_options')))
     jobs = jobs.map((job) => ({ ...job, declared_options: undefined }))
   if (!carrier && !jobs.some((job) => job.trace_context)) return jobs

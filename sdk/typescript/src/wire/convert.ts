@@ -15,7 +15,17 @@ const TIME = /^(time|.*_time|start_at|seen_at|started_at|.*_until|since|until|de
 const DURATIONS = new Set([
   ...['retry_delay', 'retry_delay_max', 'expire_in', 'retention', 'delete_after', 'heartbeat', 'delay', 'throttle'],
   ...['wait', 'grace', 'min_interval', 'look_back', 'bucket', 'statistics_retention', 'linger', 'max_open'],
-  ...['visibility_timeout', 'max_wait', 'ttl', 'initial', 'per', 'dedup_window', 'debounce_delay', 'debounce_delay_max']
+  ...[
+    'visibility_timeout',
+    'max_wait',
+    'ttl',
+    'initial',
+    'per',
+    'dedup_window',
+    'debounce_delay',
+    'debounce_delay_max'
+  ],
+  'delete_failed_after'
 ])
 
 const DB_REFUSAL =

@@ -18,5 +18,8 @@ export const CALLS_PER_REQUEST = 100
 /** The maximum operations in one `jobs:commit`. */
 export const STEPS_PER_COMMIT = 10_000
 
+/** The longest delay and retention of a job. */
+export const CENTURY_MS = 36_525 * 86_400_000
+
 /** The largest cost of a job, and the largest `max` of a named limit. */
 export const COST_MAX = 1e12

@@ -1,37 +1,65 @@
-/** Turns a worker's stored settlements into events and log lines. Those of one job keep their order. */
+/** Turns a worker's starts and stored settlements into events and log lines. Those of one job keep their order. */
 
 import { now } from '../base/clock.js'
 import { errorText } from '../base/error-text.js'
 import { messageOf, MillpondError } from '../base/errors.js'
 import { TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { ActiveJob } from '../wire/types.js'
-import type { WorkerKind } from './attempt.js'
+import type { Attempt, WorkerKind } from './attempt.js'
 import type { Lease } from './lease.js'
 import type { Owner } from './owner.js'
 import type { FailedTry } from './settlement.js'
 
 const LOGGED_ERROR_LENGTH_MAX = 500
 
+/** The `started` events that wait for those of an earlier run. The other events of their own run wait for them. */
+const delayedStarts = new WeakMap<ActiveJob, Promise<void>>()
+/** The last run of each job that has had a `started` event, until it is settled and announced. */
+const lastRuns = new Map<string, { lease: Lease<ActiveJob>; settled: Promise<void> }>()
+
+/** Emits `started` for each job of a handler's call. */
+export function announceStart({ owner, settled }: Attempt<ActiveJob>, leases: Lease<ActiveJob>[]): void {
+  const { listeners } = owner.session
+  if (!listeners.has('started', owner.queue)) return
+  for (const lease of leases) {
+    const { job } = lease
+    const emit = () => {
+      const running = listeners.emit('started', { job }, owner.report)
+      if (running) owner.loop?.onListening(running)
+    }
+    // The fetch of a retry can overtake the response to the failure before it.
+    const earlier = lastRuns.get(job.id)
+    if (earlier && ['settling', 'stored'].includes(earlier.lease.state.name))
+      delayedStarts.set(job, earlier.settled.then(emit))
+    else emit()
+    lastRuns.set(job.id, { lease, settled })
+    void settled.then(() => lastRuns.get(job.id)?.lease === lease && lastRuns.delete(job.id))
+  }
+}
+
 /** With `logsFailures`, each failed attempt also writes a line to stderr. */
 export function announcer(logsFailures: boolean): WorkerKind<ActiveJob>['announce'] {
   /** The failures that wait for the server to say whether their job runs again, by job ID. */
   const pending = new Map<string, Promise<void>>()
   return (
-    { session: { listeners }, report, loop },
+    { session: { listeners }, queue, report, loop },
     lease,
     { verb, output, reason: error, stepFailure, hasDeparted },
     durationMs
   ) => {
     const hasFailed = verb === 'fail' || verb === 'terminal'
-    if (listeners.isEmpty && !(hasFailed && logsFailures) && !hasDeparted) return
+    const isHeard = hasFailed
+      ? logsFailures || hasDeparted || listeners.has('retried', queue) || listeners.has('failed', queue)
+      : listeners.has('completed', queue)
+    if (!isHeard) return delayedStarts.get(lease.job)
     const { job } = lease
     const track = (running: Promise<unknown> | undefined) => running && loop?.onListening(running)
-    const earlier = pending.get(job.id)
+    const earlier = delayedStarts.get(job) ?? pending.get(job.id)
     if (verb === 'complete') {
       const emit = () => track(listeners.emit('completed', { job, output, durationMs }, report))
       return earlier ? earlier.then(emit) : Promise.resolve(emit())
     }
-    if (!hasFailed) return
+    if (!hasFailed) return delayedStarts.get(job)
     const announcing: Promise<void> = Promise.all([verb === 'fail' && runsAgain(lease, hasDeparted), earlier])
       .then(([retried]) => {
         if (retried && hasDeparted) return report(waitingForRelease(job, error))
@@ -48,7 +76,8 @@ export function announcer(logsFailures: boolean): WorkerKind<ActiveJob>['announc
 /** Announces a failed try of a workflow's step as `announcer` does a failed attempt. */
 export function announceRetry({ session, report, loop }: Owner, job: ActiveJob, failed: FailedTry): void {
   const { name, tries, error, durationMs, isLogged } = failed
-  const running = session.listeners.emit('retried', { job, error, durationMs, step: name }, report)
+  const emit = () => session.listeners.emit('retried', { job, error, durationMs, step: name }, report)
+  const running = delayedStarts.get(job)?.then(emit) ?? emit()
   if (running) loop?.onListening(running)
   if (!isLogged) return
   const subject = `job ${job.id} failed at step ${JSON.stringify(name)} in try ${tries}`

@@ -27,6 +27,8 @@ export interface WorkerKind<J extends LeasedJob> {
   run(leases: Lease<J>[], attempt: Attempt<J>): Promise<Settlement[]>
   /** Runs when the handler has ended or was aborted, and returns the settlements to send. It must not reject. */
   conclude?(leases: Lease<J>[], settlements: Settlement[]): Promise<Settlement[]>
+  /** Receives the jobs of `run` just before it. It must not throw. */
+  announceStart?(attempt: Attempt<J>, leases: Lease<J>[]): void
   /** Receives each settlement that the server has stored. It must not reject. */
   announce?(owner: Owner, lease: Lease<J>, settlement: Settlement, durationMs: number): Promise<void> | undefined
   timeoutError(timeoutMs: number): Error
@@ -238,6 +240,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     }
     const trace = AttemptTrace.start(this.owner.session.tracing, this.#kind.destination ?? this.owner.queue, leases)
     this.trace = trace
+    this.#kind.announceStart?.(this, leases)
     const run = () => this.#kind.run(leases, this)
     // The handlers of one fetch start in one tick, so without a scope they would see each other's `enterWith`.
     const running = new AsyncResource('MillpondHandler').runInAsyncScope(() => (trace ? trace.run(run) : run()))

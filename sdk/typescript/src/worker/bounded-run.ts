@@ -14,6 +14,10 @@ import type { Session } from './session.js'
 const IDLE_CHECK_INTERVAL_MS = 20
 /** How often a drain that waits for a rate limit asks again, since the job can be cancelled or the limit raised. */
 const LIMIT_CHECK_INTERVAL_MS = 1000
+/** The server's `limit_delay` while a named limit has room, but keeps it for another queue's turn. */
+const TURN_DELAY_MS = 250
+/** How long a drain without `maxMs` waits for its turn. That of a worker which has gone lasts 5 s. */
+const TURN_WAIT_MAX_MS = 6000
 /** How long a drain waits for the server. A takeover by another server is much shorter. */
 const DRAIN_OUTAGE_MAX_MS = 60_000
 /** Network errors, and the SQLSTATEs of a database that is full, stopping or starting. */
@@ -92,6 +96,12 @@ export class BoundedRun {
   /** Reads the clock, because a handler that blocks the event loop delays the timer. */
   get isOutOfTime(): boolean {
     return this.#deadline !== undefined && now() >= this.#deadline
+  }
+
+  /** Returns the time that a drain may wait for, given a fetch's `limit_delay`. Without `maxMs`, it waits only for a turn. */
+  admissionAt(limitDelay = 'Infinity'): number {
+    const delayMs = parseFloat(limitDelay) * 1000
+    return this.hasDeadline || delayMs === TURN_DELAY_MS ? now() + delayMs : Infinity
   }
 
   /** Ends the run, which rejects with the first such error once the workers have stopped. */
@@ -174,10 +184,13 @@ export class BoundedRun {
   async #drain(workers: readonly DrainedWorker[], subject: Subject): Promise<void> {
     const { signal } = this.#ended
     this.#workers = workers
+    let idle: { activity: number; since: number } | undefined
     while (!signal.aborted) {
       await this.#untilNoneCanStart(workers, subject)
+      const activity = activityOf(workers)
+      if (idle?.activity !== activity) idle = { activity, since: now() }
       const admissionAt = Math.min(...workers.map((worker) => worker.admissionAt))
-      if (admissionAt >= (this.#deadline ?? -Infinity)) break
+      if (admissionAt >= (this.#deadline ?? idle.since + TURN_WAIT_MAX_MS)) break
       await sleep(Math.min(Math.max(admissionAt - now(), IDLE_CHECK_INTERVAL_MS), LIMIT_CHECK_INTERVAL_MS), signal)
     }
     this.#ended.abort()
@@ -186,13 +199,12 @@ export class BoundedRun {
   async #untilNoneCanStart(workers: readonly DrainedWorker[], subject: Subject): Promise<void> {
     const { signal } = this.#ended
     const { watchers } = this.#session
-    const activity = () => workers.reduce((sum, worker) => sum + worker.activity, 0)
     const untilIdle = async () => {
       while (!signal.aborted && !workers.every(({ isIdle }) => isIdle)) await sleep(IDLE_CHECK_INTERVAL_MS, signal)
     }
     await untilIdle()
-    for (let before: number | undefined; !signal.aborted && before !== activity(); await untilIdle()) {
-      before = activity()
+    for (let before: number | undefined; !signal.aborted && before !== activityOf(workers); await untilIdle()) {
+      before = activityOf(workers)
       // A handler need not await its sends. The wait is limited because the rest of the application may send for ever.
       const sent = Promise.all([subject.sent?.(), this.#session.drain()])
       await until(now() + TRY_TIMEOUT_MS, untilAborted(signal, sent))
@@ -215,6 +227,10 @@ export class BoundedRun {
       new MillpondError('unreachable', 'maxMs has passed, and the server does not respond', { retryable: true })
     )
   }
+}
+
+function activityOf(workers: readonly DrainedWorker[]): number {
+  return workers.reduce((sum, worker) => sum + worker.activity, 0)
 }
 
 /** Also recognises the errors of node-postgres, with which an attached server's start fails while its database is down. */

@@ -2,7 +2,8 @@
 
 import { now } from '../base/clock.js'
 
-const STUCK_MS = 60_000
+/** @internal */
+export const STUCK_MS = 60_000
 
 /** What the vitals read from an attempt. */
 interface Call {

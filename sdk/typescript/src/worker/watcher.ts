@@ -57,7 +57,10 @@ export class Watchers {
     await Promise.all(lingering.map((watch) => watch.close()))
   }
 
-  /** Resolves when the server no longer holds jobs back for a cancellation, or the request has failed. */
+  /**
+   * Sends watches that do not wait. Resolves when the workers that have a job are woken and the server no longer holds
+   * jobs back for a cancellation, or the request has failed.
+   */
   async acknowledge(): Promise<void> {
     await Promise.all(this.#watchers.map((watcher) => watcher.acknowledge()))
   }
@@ -68,6 +71,8 @@ export class Watch {
   readonly fetcher: Fetcher
   announced = false
   isLingering = false
+  /** Whether a fetch may wait for jobs on a server without watches. The worker otherwise polls. */
+  mayLongPoll = true
   /** Receives the cancellations of all the client's queues, possibly more than once. Set it before `announce`. */
   onCancelled: ((cancelled: Cancellation[]) => void) | undefined
   /** Returns the IDs of the jobs whose handlers run although their leases have ended, oldest first. */
@@ -79,6 +84,7 @@ export class Watch {
   readonly #slots: number
   readonly #filter: () => WatchFilter
   #waiter: { maxJobs: number; resolve(ready: boolean): void; reject(error: unknown): void } | undefined
+  #isPaused = false
 
   constructor(watcher: Watcher, queue: string, slots: number, filter: () => WatchFilter) {
     this.fetcher = watcher.fetcher
@@ -99,9 +105,13 @@ export class Watch {
     this.#watcher.renewSoon()
   }
 
-  /** What the worker waits for, as text to compare, or undefined if it is not waiting. */
+  get isWaiting(): boolean {
+    return this.#waiter !== undefined
+  }
+
+  /** What the worker waits for, as text to compare, or undefined if it is not waiting or is paused. */
   get interest(): string | undefined {
-    return this.#waiter && JSON.stringify(this.#filter())
+    return this.#isPaused ? undefined : this.#waiter && JSON.stringify(this.#filter())
   }
 
   /** When the last watch was due, whether or not it reached the server. */
@@ -112,7 +122,7 @@ export class Watch {
   /** A long poll cannot name its worker, which would miss the job's cancellation once a proxy lets watches pass. */
   get needsLongPoll(): boolean {
     const { server } = this.#watcher
-    return !server.supports('watch') && !(this.onCancelled && server.supports('fetch_number'))
+    return this.mayLongPoll && !server.supports('watch') && !(this.onCancelled && server.supports('fetch_number'))
   }
 
   /** Resolves with true when the worker should fetch, and with false if it is interrupted. */
@@ -139,6 +149,12 @@ export class Watch {
   /** Tells the server if the filters have changed during a wait. */
   refresh(): void {
     if (this.#waiter) this.#watcher.cover(this)
+  }
+
+  /** Hides the worker's waits from the server, or shows them again. */
+  pause(isPaused: boolean): void {
+    this.#isPaused = isPaused
+    this.#watcher.cover(this)
   }
 
   /** Tells the server that `stopping` has changed. */
@@ -168,7 +184,7 @@ export class Watch {
   toJSON(): object {
     const ids = this.#watcher.server.supports('stopping') ? this.stopping?.() : undefined
     const stopping = ids?.length ? [...new Set(ids)].slice(-STOPPING_MAX) : undefined
-    const maxJobs = this.#waiter?.maxJobs ?? 0
+    const maxJobs = this.#isPaused ? 0 : (this.#waiter?.maxJobs ?? 0)
     return { ...this.#filter(), queue: this.#queue, slots: this.#slots, max_jobs: maxJobs, stopping }
   }
 }

@@ -18,10 +18,11 @@ import { JOBS_PER_REQUEST, LONG_POLL } from '../wire/request-limits.js'
 import type { ActiveJob, JobFilter, WorkflowVersion } from '../wire/types.js'
 import { Attempt, type WorkerKind } from './attempt.js'
 import { BoundedRun, type RunLimits } from './bounded-run.js'
+import type { Cap, CappedWorker } from './cap.js'
 import type { Fetched } from './fetcher.js'
 import { expectRepeat } from './heartbeat/repeats.js'
 import { OutlivedLeases } from './outlived.js'
-import type { Owner } from './owner.js'
+import type { FetchLoop, Owner } from './owner.js'
 import type { Session } from './session.js'
 import { GRACE_MS } from './settlement.js'
 import type { Vitals } from './vitals.js'
@@ -74,6 +75,9 @@ export interface StopOptions {
 export interface Supervision {
   run?: BoundedRun
   vitals?: Vitals
+  cap?: Cap
+  /** Whether its queue's named limit may have a concurrency. A drain then waits for its turn, even without `maxMs`. */
+  sharesConcurrency?: boolean
   /** Returns the workflow whose jobs it can run, which a reload can change. */
   workflow?: () => WorkflowVersion | undefined
 }
@@ -104,7 +108,14 @@ export class Worker {
   readonly #started: Promise<void>
   readonly #concurrency: number
   readonly #boundedRun: BoundedRun | undefined
+  readonly #needsLimitDelay: boolean
   readonly #vitals: Vitals | undefined
+  readonly #cap: Cap | undefined
+  readonly #capped: CappedWorker = {
+    isWatching: () => this.#watch.isWaiting,
+    pauseWatch: (isPaused) => this.#watch.pause(isPaused),
+    wake: () => this.#interrupt()
+  }
   readonly #overlap = new Overlap(BUSY_SHARE_MIN)
   /** The fetches in flight for which `#step` does not wait. */
   readonly #overlapping = new Set<Promise<void>>()
@@ -159,7 +170,7 @@ export class Worker {
   }
 
   private constructor(session: Session, queue: string, kind: WorkerKind<ActiveJob>, options: StartOptions) {
-    const { run, vitals, workflow, ...given } = options
+    const { run, vitals, cap, sharesConcurrency = false, workflow, ...given } = options
     const { concurrency = 1, batchSize, timeoutMs = TIMER_MAX_MS, signal, onError, ...filters } = given
     this.#concurrency = checkInteger('concurrency', concurrency, 1, CONCURRENCY_MAX)
     this.#freeSlots = concurrency
@@ -173,7 +184,9 @@ export class Worker {
     this.#workflow = workflow
     this.#kind = kind
     this.#boundedRun = run
+    this.#needsLimitDelay = run?.hasDeadline || sharesConcurrency
     this.#vitals = vitals
+    this.#cap = cap
     const report = onError ?? ((error) => process.emitWarning(`worker of ${queue}: ${messageOf(error)}`))
     this.#owner = {
       session,
@@ -183,23 +196,12 @@ export class Worker {
         defer(() => report(error))
       },
       timeoutMs: (job) => Math.min(timeoutMs, job.expireInMs),
-      loop: {
-        stopProgress: () => this.#stopProgress(),
-        completeWithFetch: (job) => this.#completeWithFetch(job),
-        keepSlot: () => this.#keepSlot(),
-        fetchAfter: (holding) => this.#fetchAfter(holding),
-        onListening: (running) => {
-          this.#listening.add(running)
-          void running.then(() => this.#listening.delete(running))
-        },
-        onOutlived: (lease, running, handled) => {
-          if (running) this.#vitals?.noteOverdue(running)
-          this.#outlived.keep(lease, running, handled)
-        }
-      }
+      loop: this.#fetchLoop()
     }
     this.#watch = session.watchers.add(queue, concurrency, () => ({ ...filter, workflows: this.#workflows() }))
     this.#watch.onFailure = (error) => this.#noteError(error)
+    // A long poll would keep the cap's slots from the other workers.
+    this.#watch.mayLongPoll = !cap
     if (kind.abortsOn === 'cancellation') {
       this.#watch.onCancelled = (cancelled) => this.#onCancelled(cancelled)
       this.#watch.stopping = () => this.#outlived.jobIds
@@ -279,6 +281,23 @@ export class Worker {
     await this.stopped
   }
 
+  #fetchLoop(): FetchLoop {
+    return {
+      stopProgress: () => this.#stopProgress(),
+      completeWithFetch: (job) => this.#completeWithFetch(job),
+      keepSlot: () => this.#keepSlot(),
+      fetchAfter: (holding) => this.#fetchAfter(holding),
+      onListening: (running) => {
+        this.#listening.add(running)
+        void running.then(() => this.#listening.delete(running))
+      },
+      onOutlived: (lease, running, handled) => {
+        if (running) this.#vitals?.noteOverdue(running)
+        this.#outlived.keep(lease, running, handled)
+      }
+    }
+  }
+
   #stopProgress(): number | undefined {
     if (this.#boundedRun?.isOutOfTime) return 1
     return this.#stop && (now() - this.#stop.startedAt) / Math.max(this.#stop.deadline - this.#stop.startedAt, 1)
@@ -288,7 +307,10 @@ export class Worker {
     if (!this.#stop) this.#boundedRun?.noteError(error)
   }
 
-  /** It does not wait, so a missing queue or an invalid filter fails the start. A full disk is left to the loop. */
+  /**
+   * It does not wait, so a missing queue or an invalid filter fails the start. A full disk is left to the loop. Under a cap,
+   * the worker has no slot yet, and so asks for no job.
+   */
   async #fetchFirst(): Promise<void> {
     try {
       await this.#fetch(false)
@@ -313,8 +335,10 @@ export class Worker {
   }
 
   async #run(): Promise<void> {
+    this.#cap?.add(this.#capped)
     // The loop can notice the limit before its timer fires. The stop then has yet to begin.
     await this.#loop().finally(() => this.#boundedRun?.isOutOfTime || this.#vitals?.noteLoopEnded())
+    this.#cap?.remove(this.#capped)
     await Promise.all(this.#overlapping)
     this.#endRepeat?.()
     await Promise.all(this.#attempts.values().map((attempt) => attempt.settled))
@@ -334,9 +358,12 @@ export class Worker {
     this.#completions = completions
     // If the first fetch was abandoned, no watch covers this worker until another one succeeds.
     let ready = this.#backlog || !this.#watch.announced || this.#rechecksDone < this.#rechecksAsked
+    const isInLine = this.#cap?.hasRequest(this.#capped) ?? false
+    ready ||= isInLine
     try {
       this.#vitals?.noteWaiting()
-      if (!this.#mayFetch()) await new Promise<void>((resolve) => (this.#wake = resolve))
+      if (!this.#mayFetch() || (isInLine && this.#allowedJobs() === 0))
+        await new Promise<void>((resolve) => (this.#wake = resolve))
       else ready ||= await this.#watch.wait(this.#maxJobs())
       // Handlers that finish in the same tick share the request.
       await (this.#kind.blocking?.nextTurn() ?? endOfTick())
@@ -350,14 +377,23 @@ export class Worker {
       this.#vitals?.noteActive()
     }
     const running = !this.#mustRelease() && this.#mayFetch()
-    const combines = running && completions.length > 0 && countThatFits(completions, JOB_LIMITS) === completions.length
+    const mayCombine = completions.length > 0 && countThatFits(completions, JOB_LIMITS) === completions.length
+    const fetches = this.#takeTurn(running && (ready || mayCombine))
+    const combines = fetches && mayCombine
     if (!combines) for (const completion of completions) completion.resolve(undefined)
-    if (!combines && !(running && ready)) return
+    if (!fetches) return
     const fetching = combines
       ? this.#completeAndFetch(completions)
       : this.#fetch(!this.#backlog && this.#watch.needsLongPoll)
     if (this.#fetchesMax() === 1) await fetching
     else this.#continueBeside(fetching)
+  }
+
+  /** Returns whether to fetch now. Under a cap, the worker may have to wait in line. */
+  #takeTurn(wantsToFetch: boolean): boolean {
+    if (wantsToFetch) return this.#cap?.request(this.#capped) ?? true
+    this.#cap?.withdraw(this.#capped)
+    return false
   }
 
   /** Lets a fetch run beside the next step. */
@@ -381,9 +417,11 @@ export class Worker {
     const cancelled: string[] = []
     this.#overtaking.add(cancelled)
     this.#freeSlots -= slots
+    this.#cap?.reserve(this.#capped, slots)
     return () => {
       this.#overtaking.delete(cancelled)
       this.#freeSlots += slots
+      this.#cap?.release(slots)
       return cancelled
     }
   }
@@ -394,10 +432,10 @@ export class Worker {
     const { server } = this.#owner.session.connection
     const rechecks = this.#rechecksAsked
     const asksForDelay =
-      rechecks > this.#rechecksDone && this.#boundedRun?.hasDeadline && server.supports('include_limit_delay')
+      rechecks > this.#rechecksDone && this.#needsLimitDelay && server.supports('include_limit_delay')
     const request = {
       ...this.#request,
-      max_jobs: this.#maxJobs(),
+      max_jobs: this.#allowedJobs(),
       workflows: this.#workflows(),
       wait: longPoll ? LONG_POLL : undefined,
       include_limit_delay: asksForDelay || undefined
@@ -413,14 +451,14 @@ export class Worker {
       rethrowWithClientField(error)
     })
     if (!fetched) return
-    if (rechecks > this.#rechecksDone) this.#admissionAt = now() + parseFloat(fetched.limitDelay ?? 'Infinity') * 1000
+    if (rechecks > this.#rechecksDone) this.#admissionAt = this.#boundedRun?.admissionAt(fetched.limitDelay) ?? Infinity
     this.#rechecksDone = Math.max(this.#rechecksDone, rechecks)
     this.#beginAll(fetched, request.max_jobs, release())
   }
 
   async #completeAndFetch(completions: Completion[]): Promise<void> {
     // A spread that adds a property is slower.
-    const request = Object.assign({}, this.#request, { max_jobs: this.#maxJobs(), workflows: this.#workflows() })
+    const request = Object.assign({}, this.#request, { max_jobs: this.#allowedJobs(), workflows: this.#workflows() })
     const texts = completions.map(({ json }) => json)
     let fetched: Fetched
     const release = this.#reserve(request.max_jobs)
@@ -510,6 +548,12 @@ export class Worker {
     return Math.min(this.#slotsToFill(), share, Math.floor(JOBS_PER_REQUEST / this.#batchSize)) * this.#batchSize
   }
 
+  /** Returns the size of the next fetch. */
+  #allowedJobs(): number {
+    const maxJobs = this.#maxJobs()
+    return this.#cap ? Math.min(maxJobs, this.#cap.allowance(this.#capped) * this.#batchSize) : maxJobs
+  }
+
   #beginAll({ jobs: fetched, sentAt, isAbandoned }: Fetched, maxJobs: number, overtaking: string[]): void {
     this.#endRepeat?.()
     if (!isAbandoned) this.#boundedRun?.noteFetched()
@@ -531,6 +575,7 @@ export class Worker {
       const action = this.#mustRelease() ? 'release' : 'run'
       const attempt = new Attempt(this.#owner, this.#kind, jobs.splice(0, this.#batchSize), sentAt, action)
       this.#freeSlots -= 1
+      this.#cap?.occupy(attempt)
       this.#attempts.set(attempt, attempt)
       this.#handlingCount += 1
       this.#vitals?.noteStarted(attempt)

@@ -31,3 +31,10 @@ export async function beforeTimers(promise, ...delaysMs) {
     ended.abort()
   }
 }
+
+/** `Promise.withResolvers`, which Node 20 lacks. */
+export function withResolvers() {
+  let resolve
+  const promise = new Promise((given) => (resolve = given))
+  return { promise, resolve }
+}

@@ -1,7 +1,15 @@
 /** Named limits, holds and circuit breakers. */
 
+/** The most active jobs across all queues that use a limit. A suspended job, or one that waits for a retry, does not count. */
+export interface LimitConcurrency {
+  /** Maximum active jobs, 1 to 1,000,000. Default: no limit. */
+  concurrency?: number
+  /** Maximum active jobs of each `group.id`, 1 to 1,000,000. Jobs without a group do not count. Default: no limit. */
+  groupConcurrency?: number
+}
+
 /** The jobs that start in any window of `perMs` cost at most `max`, across all queues that use the limit. */
-export interface LimitOptions {
+export interface LimitRate {
   /** 1 to 10^12. */
   max: number
   /** 1 s to 31 days. */
@@ -12,8 +20,20 @@ export interface LimitOptions {
   countResumes?: boolean
 }
 
-export interface LimitInfo extends Required<LimitOptions> {
+/** A limit with a rate, and optionally a concurrency. */
+export interface LimitOptions extends LimitRate, LimitConcurrency {}
+
+/** A limit without a rate. */
+export type ConcurrencyLimitOptions = LimitConcurrency &
+  ({ concurrency: number } | { groupConcurrency: number }) & { [Name in keyof LimitRate]?: undefined }
+
+/** A limit's options with their defaults. One without a rate has the largest: a `max` of 10^12 per second. */
+export interface LimitSettings extends Required<LimitRate>, LimitConcurrency {}
+
+export interface LimitInfo extends LimitSettings {
   name: string
+  /** With `concurrency` or `groupConcurrency`, the jobs that hold a place. */
+  active?: number
   /** The queues that use it. */
   queues: string[]
   /** The cost in the current window, or with `perGroup` in the fullest one. */

@@ -26,6 +26,8 @@ export interface JobOptions {
   retentionMs?: number
   /** How long a finished job is kept; 0 keeps it forever. Default: 7 days. */
   deleteAfterMs?: number
+  /** How long a failed or cancelled job is kept instead; 0 keeps it forever, and `null` removes it. Default: `deleteAfterMs`. */
+  deleteFailedAfterMs?: number | null
   /** Fail an attempt after this long without a heartbeat, 1 s to 14 days; `null` turns it off. Default: off. */
   heartbeatMs?: number | null
   /** Job queue that receives a copy of a job with no retries left; `null` removes it. Default: none. */
@@ -52,6 +54,7 @@ export interface StoredJobOptions {
   expireInMs: number
   retentionMs: number
   deleteAfterMs: number
+  deleteFailedAfterMs?: number
   heartbeatMs?: number
   deadLetter?: string
   retryFactorPermille?: number

@@ -60,6 +60,8 @@ export interface FindOptions {
   /** Leaves out the jobs that a call has sent. Default: false. */
   excludeChildren?: boolean
   singletonKey?: string
+  /** Only jobs that were sent with this key. It is an index lookup if `states` has only unfinished ones. */
+  dedupKey?: string
   groupId?: string
   flowId?: string
   /** Only the members of this batch. */
