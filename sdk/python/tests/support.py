@@ -287,7 +287,7 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
             self.end_headers()
             self.wfile.write(response[1])
 
-    do_GET = do_POST = do_PATCH = do_DELETE = forward
+    do_GET = do_POST = do_PUT = do_PATCH = do_DELETE = forward
 
 
 def unknown_field(field):

@@ -379,3 +379,25 @@ def test_a_change_of_more_jobs_than_one_request_takes(app):
     ids = [handle.id for handle in app.enqueue_all([queue.prepare()] * 1001)]
     pytest.raises(MillpondError, queue.delete_jobs, [*ids, "nope"]).match("expected a UUID")
     assert sorted(queue.delete_jobs(ids)) == sorted(ids)
+
+
+def test_failed_and_cancelled_jobs_have_their_own_retention(local, drain):
+    local.declare_queue("default", delete_failed_after=timedelta(days=30))
+    plain = local.task(name="plain")(lambda: None)
+    kept = local.task(name="kept", delete_after=3600, delete_failed_after=0)(lambda: 1 / 0)
+    handles = [plain.enqueue(), kept.using(retry_limit=0).enqueue(), kept.using(delete_failed_after=60).enqueue()]
+    drain()
+    queue = local.job_queue("default")
+    handles += [queue.send({"task": "kept"}), plain.enqueue()]
+    queue.update_jobs(handles[-1].id, delete_failed_after=None)
+    assert [each.get().raw.get("delete_failed_after") for each in handles] == ["2592000s", "0s", "60s", "0s", None]
+    pytest.raises(MillpondError, kept.using, delete_failed_after=-1).match("delete_failed_after is -1")
+
+
+def test_jobs_are_found_by_their_dedup_key(app):
+    queue = app.job_queue("syncs")
+    earlier = queue.send(dedup_key="a")
+    earlier.cancel()
+    later, _ = queue.send(dedup_key="a"), queue.send(dedup_key="b")
+    assert [job.id for job in queue.find_jobs(dedup_key="a")] == [earlier.id, later.id]
+    assert [job.id for job in queue.find_jobs(dedup_key="a", states=["created"])] == [later.id]

@@ -291,9 +291,13 @@ def test_a_limit_a_cost_and_a_refunded_last_attempt(run, server):
         drain()
         assert open("signals").read().split()[3::2] == ["RUNNING", "FAILED", "RUNNING", "READY"]
         assert [job.raw["cost"] for job in queue.find_jobs()] == [3, 4]
+        assert backend.app.limit("smtp").get().concurrency == 2
+        add.using(delete_failed_after=60).enqueue(1, 2)
+        assert backend.app.job_queue("default").find_jobs()[0].raw["delete_failed_after"] == "60s"
     """
     queues = {"emails": {"limit": "smtp", "circuit_breaker": {"failures": 2}}}
-    run(script, tasks=tasks, url=server.url, limits={"smtp": {"max": 99, "per": 60}}, queue_options=queues)
+    limits = {"smtp": {"max": 99, "per": 60, "concurrency": 2}}
+    run(script, tasks=tasks, url=server.url, limits=limits, queue_options=queues)
 
 
 def test_results_errors_and_signals(run):

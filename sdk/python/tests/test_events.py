@@ -7,7 +7,7 @@ import threading
 from pathlib import Path
 
 import pytest
-from support import WAIT, eventually, extend_tasks, finish, started
+from support import WAIT, eventually, extend_tasks, finish, runs, started
 
 OBSERVERS = """
     import json, sentry_sdk
@@ -92,6 +92,33 @@ def test_an_event_waits_for_the_listeners_of_its_jobs_previous_event(tasks, work
     else:
         os.kill(listener, signal.SIGKILL)
     assert eventually(lambda: written("events", flaky)[1:]) == [("completed", "flaky")]
+
+
+def test_a_run_waits_for_the_listeners_of_started_whose_errors_change_nothing(tasks, worker):
+    extend_tasks("""
+        import asyncio
+
+        app.batch_handler("batches", batch_size=2)(lambda jobs: None)
+        app.on("started", lambda _: 1 / 0)
+
+        @app.on("started")
+        async def on_started(event):
+            await asyncio.sleep(0)
+            write("events", event.job.id, "started", event.job.retry_count)
+
+        @app.on("started")
+        def cancel(event):
+            if event.job.task == "tasks.wait":
+                wait.job(event.job.id).cancel()
+                wait("listener", polite=True)
+    """)
+    ran = [tasks.add.enqueue(1, 2), tasks.echo.enqueue(3), *map(tasks.app.job_queue("batches").send, (1, 2))]
+    cancelled = tasks.wait.enqueue("never")
+    assert worker("--drain").wait(WAIT) == 0
+    assert [written("events", each) for each in ran] == [
+        [("started", 0), ("completed", output)] for output in (3, 3, None, None)
+    ]
+    assert (written("events", cancelled), runs("never")) == ([("started", 0)], [])
 
 
 def test_the_events_of_crashes_precede_that_of_the_retry_which_has_the_only_slot(tasks, worker, proxy):

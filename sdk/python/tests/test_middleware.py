@@ -6,7 +6,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from millpond import Millpond, MillpondError, RetryAfterError, SnoozeError, TerminalError
+from millpond import Millpond, MillpondError, RetryAfterError, SnoozeError, TerminalError, current_workflow
+from millpond.testing import TestJob
 
 tenant = contextvars.ContextVar("tenant", default=None)
 ERRORS = {
@@ -159,3 +160,29 @@ def test_bad_declarations_are_named():
     pytest.raises(MillpondError, app.on, "done").match("event is 'done', expected completed, retried or failed")
     pytest.raises(MillpondError, app.task(retry_on=ValueError()), end).match(r"retry_on is ValueError\(\)")
     pytest.raises(MillpondError, app.task(end).using, retry_on=ValueError).match("retry_on is not an option")
+
+
+@pytest.mark.parametrize("is_inline", [False, True])
+def test_started_precedes_each_run_but_no_replay_of_a_test_helper(request, is_inline):
+    server = None if is_inline else request.getfixturevalue("millpond_server")
+    events = []
+    with Millpond(inline=is_inline) as app:
+        app.on("started", lambda event: events.append((event.job.retry_count, event.job.resumed)))
+        for name in ("retried", "completed"):
+            app.on(name, lambda _, name=name: events.append(name))
+
+        @app.workflow(name="order", retry_delay=0, retry_backoff=False)
+        def order():
+            job = current_workflow()
+            job.step("reserve", int)
+            job.step("announce", lambda: job.emit("reserved"))
+            if job.retry_count == 0:
+                raise OSError("not yet")
+            job.receive_signal("paid")
+
+        handle = order.enqueue()
+        server and server.drain(raise_errors=False)
+        handle.send_signal("paid")
+        server and server.drain()
+        TestJob(app, signals={"paid": None}, retry_count=1).run(order.prepare())
+    assert events == [(0, False), "retried", (1, False), (1, True), "completed"]

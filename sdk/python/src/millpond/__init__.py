@@ -25,7 +25,7 @@ from ._errors import (
     TerminalError,
     UnknownTaskError,
 )
-from ._events import CompletedEvent, FailureEvent
+from ._events import CompletedEvent, FailureEvent, StartedEvent
 from ._flow import Flow
 from ._handle import JobHandle
 from ._job_events import (
@@ -143,6 +143,7 @@ __all__ = [
     "SignalTimeoutError",
     "SkippedJob",
     "SnoozeError",
+    "StartedEvent",
     "StateEvent",
     "StepContext",
     "StepsWithOptions",

@@ -135,7 +135,7 @@ class Millpond(TaskMethods, StubMethods, HookMethods):
         return queue
 
     def limit(self, name: str, **options: Unpack[LimitOptions]) -> Limit:
-        """Declares a rate limit that tasks and queues can share. Without options, it only returns the handle."""
+        """Declares a rate or concurrency that tasks and queues can share. Without options, it only returns the handle."""
         limit = Limit(self._client, name)
         if options:
             limit._declare(options)

@@ -23,7 +23,7 @@ from ._shared_keys import SharedKeys
 from ._stores.memory_stream import MemoryStream
 from ._stores.steps import InlineSteps
 
-EventName: TypeAlias = Literal["completed", "retried", "failed"]
+EventName: TypeAlias = Literal["started", "completed", "retried", "failed"]
 
 DEFAULT_SCHEMA = "millpond"
 _DEFAULT_URL = "http://127.0.0.1:8400"

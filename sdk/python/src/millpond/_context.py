@@ -81,6 +81,11 @@ class JobContext(StepMethods, CallMethods):
         return self._run.version
 
     @property
+    def resumed(self) -> bool:
+        """Whether this run continues an attempt, after a suspension or a stop between steps."""
+        return bool(self._attempt.job.get("resumed"))
+
+    @property
     def caller(self) -> JobCaller | None:
         """The job whose call has sent this one."""
         return read_caller(self._attempt.job)

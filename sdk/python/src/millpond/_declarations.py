@@ -2,17 +2,19 @@
 
 import functools
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Any, TypedDict
+from typing import Any, TypedDict, TypeVar
 
 from ._errors import MillpondError, invalid_field
 from ._http.connection import Connection
 from ._operation import Operation
-from ._options import JobSettings, given
+from ._options import CONCURRENCY_OPTIONS, JobSettings, given
 from ._queue_setup import change_queue, create_queue
 from ._records import Wire
 from ._wire.names import check_name
+
+T = TypeVar("T")
 
 RENEW_INTERVAL = 10.0
 TASKS_PER_QUEUE = 2000
@@ -24,7 +26,7 @@ _TASK_NAME_BYTES_MAX = 255
 _VERSION_MAX = 2**31 - 1
 _DECLARABLE = {*JobSettings.__annotations__, "priority", "on_failure"}
 _JOB_OPTIONS = {*_DECLARABLE, "cost"}
-_NEWER_OPTIONS = ("on_failure", "limit", "circuit_breaker", "cost")
+_NEWER_OPTIONS = ("on_failure", "limit", "circuit_breaker", "cost", "delete_failed_after")
 
 
 class QueueDeclaration(TypedDict, total=False):
@@ -83,6 +85,23 @@ def without_idle_declared_options(job: Wire) -> Wire:
     if "declared_options" not in job or not _JOB_OPTIONS.isdisjoint(job):
         return job
     return {name: value for name, value in job.items() if name != "declared_options"}
+
+
+def send_whole_limits(limits: dict[str, Wire], request: Callable[[dict[str, Wire]], Operation[T]]) -> Operation[T]:
+    """Sends null for each concurrency that these limits omit, because the server would otherwise keep it.
+
+    A server up to 0.5.0 refuses those fields. It gets the limits without them, unless one has a concurrency.
+    """
+    cleared = dict.fromkeys(CONCURRENCY_OPTIONS)
+    try:
+        return (yield from request({name: cleared | settings for name, settings in limits.items()}))
+    except MillpondError as error:
+        if error.code != "unknown_field" or (error.field or "").rpartition(".")[2] not in CONCURRENCY_OPTIONS:
+            raise
+    for name, settings in limits.items():
+        for option in filter(settings.get, CONCURRENCY_OPTIONS):
+            raise _needs_newer_server(option, f"{option} of the limit {name}")
+    return (yield from request(limits))
 
 
 class Declarations:
@@ -147,14 +166,17 @@ class Declarations:
 
     def _post(self, fields: Wire, queues: list[str], limits: list[str], deadline: float | None) -> Operation[Any]:
         body = fields | {"queues": list(map(self._entry, queues))}
-        if limits:
-            body["limits"] = [{"name": name} | self._limits[name] for name in limits]
         retry = fields["mode"] != "renew"
         post = functools.partial(
             self._server.request, "POST", "/jobs:declare", idempotent=True, deadline=deadline, retry=retry
         )
+
+        def post_with(settings: dict[str, Wire]) -> Operation[Any]:
+            entries = [{"name": name} | each for name, each in settings.items()]
+            return self._server.newer_fields.send(body | given(limits=entries or None), post)
+
         try:
-            return (yield from self._server.newer_fields.send(body, post))
+            return (yield from send_whole_limits({name: self._limits[name] for name in limits}, post_with))
         except MillpondError as error:
             if error.status in (404, 405) and error.code != "environment_not_found":
                 return None

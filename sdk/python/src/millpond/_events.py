@@ -1,5 +1,6 @@
-"""The events for attempts whose end the server has stored."""
+"""The events for the start of a run, and for attempts whose end the server has stored."""
 
+import asyncio
 import inspect
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,6 +12,12 @@ from ._context import JobContext, describe, run_of, task_logger
 from ._integrations import sentry
 from ._operation import Loop, wait_for
 from ._records import Wire
+
+
+@dataclass(frozen=True, slots=True)
+class StartedEvent:
+    job: JobContext
+    """Its `retry_count` and `resumed` show which run this is."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +55,7 @@ def event_after(verb: str, attempt: Wire, stored: Wire) -> EventName:
 class Announcement:
     """Calls the listeners of one event in order. An error in one is logged, and does not affect the others."""
 
-    def __init__(self, name: EventName, event: CompletedEvent | FailureEvent) -> None:
+    def __init__(self, name: EventName, event: StartedEvent | CompletedEvent | FailureEvent) -> None:
         self.event = event
         self._name = name
         task_run = run_of(event.job)
@@ -72,9 +79,26 @@ class Announcement:
 
     @contextmanager
     def _isolated(self) -> Iterator[None]:
-        with sentry.scope(self.event.job):
+        with sentry.scope(self.event.job, is_nested=self._name == "started"):
             try:
                 yield
-            except (Exception, SystemExit) as error:  # noqa: BLE001 - the job is already settled
+            except (Exception, SystemExit) as error:  # noqa: BLE001 - a listener does not affect the job
                 sentry.capture(error)
                 task_logger().exception("a listener of %s raised for %s", self._name, describe(self._attempt.job))
+
+
+@dataclass(slots=True)
+class AnnounceInRun:
+    """An announcement for which a run waits. A `def` among its listeners does not block the run's event loop."""
+
+    announcement: Announcement
+    loop: Loop
+
+    def run(self) -> None:
+        self.announcement.run(self.loop)
+
+    async def arun(self) -> None:
+        if self.announcement.is_async:
+            await self.announcement.arun()
+        else:
+            await asyncio.to_thread(self.announcement.run, asyncio.get_running_loop())

@@ -22,7 +22,7 @@ class StateEvent(_Event):
     state: JobState
     attempt: int
     waiting_for: Wire | None = None
-    """The sleep, wait or call of a suspended job."""
+    """The sleep, wait or call of a suspended job. Its `sleep` names one that races the wait or call, and ends first."""
     start_at: datetime | None = None
     """When a deferred job becomes ready."""
     type: Literal["state"] = "state"

@@ -207,6 +207,7 @@ class JobQueue:
         task: str | None = None,
         exclude_children: bool = False,
         singleton_key: str | None = None,
+        dedup_key: str | None = None,
         group_id: str | None = None,
         batch_id: str | UUID | None = None,
         flow_id: str | UUID | None = None,
@@ -224,11 +225,12 @@ class JobQueue:
         `data` selects the payloads that contain it. `text` is a case-insensitive substring of the JSON text of the
         payload or output, or of a key or the group ID. A period includes its start and excludes its end.
         `waiting_for` selects by the kind of step at which a job is suspended. `task` is a task's name, as in `Job.task`,
-        and `exclude_children` leaves out the jobs that a call has sent.
+        and `exclude_children` leaves out the jobs that a call has sent. `dedup_key` matches every stored job that was
+        sent with it, and is an index lookup if all `states` are unfinished.
         """
         body = given(states=states, singleton_key=singleton_key, data=data, text=text, order=order)
         body |= given(group_id=group_id, batch_id=batch_id, flow_id=flow_id, waiting_for=waiting_for)
-        body |= given(task=task, exclude_children=exclude_children or None)
+        body |= given(task=task, dedup_key=dedup_key, exclude_children=exclude_children or None)
         body |= given(created_after=created_after, created_before=created_before)
         body |= given(finished_after=finished_after, finished_before=finished_before)
         self._client.coder.check_search(body)

@@ -1,16 +1,18 @@
-"""A rate limit that several job queues share."""
+"""A limit on the rate or concurrency of several job queues."""
 
 from datetime import datetime
 
 from ._client import Client
+from ._declarations import send_whole_limits
 from ._errors import MillpondError, invalid_field
 from ._operation import Operation, both
-from ._options import COST_MAX, Duration, LimitOptions, NamedLimit, given, parse_duration, to_wire
+from ._options import CONCURRENCY_OPTIONS, COST_MAX, Duration, LimitOptions, NamedLimit, given, parse_duration, to_wire
 from ._records import LimitInfo, Wire, read_limit
 from ._stores.steps import lacks_route
 from ._wire.names import check_name
 
 _PER_MAX = 31 * 86400
+_CONCURRENCY_MAX = 1_000_000
 
 
 class Limit(NamedLimit):
@@ -25,19 +27,19 @@ class Limit(NamedLimit):
         return f"<Limit {self.name}>"
 
     def _declare(self, options: LimitOptions) -> None:
-        settings: Wire = {"per_group": False, "count_resumes": True} | to_wire(options, LimitOptions)
-        if type(settings.get("max")) is not int or not 1 <= settings["max"] <= COST_MAX:
-            raise invalid_field("max", options.get("max"), f"an integer from 1 to {COST_MAX}")
-        if not 1 <= parse_duration(settings.get("per") or "0s") <= _PER_MAX:
-            raise invalid_field("per", options.get("per"), "seconds or a timedelta, from 1 s to 31 days")
+        settings = _settings_of(options)
         if self._client.limits.setdefault(self.name, settings) != settings:
             raise invalid_field("limit", self.name, "a name that is not already declared with other options")
 
     def _ensure(self) -> Operation[LimitInfo]:
         """Creates or changes the limit as an operator does, with its declared options. Tasks do not need this."""
         if self.name not in self._client.limits:
-            raise invalid_field("limit", self.name, "one that app.limit() has declared with max and per")
-        return read_limit((yield from self._request("PUT", self._path, self._client.limits[self.name])))
+            raise invalid_field("limit", self.name, "one that app.limit() has declared with a rate or a concurrency")
+        limits = {self.name: self._client.limits[self.name]}
+        return read_limit((yield from send_whole_limits(limits, self._put)))
+
+    def _put(self, limits: dict[str, Wire]) -> Operation[Wire]:
+        return request_limits(self._client, "PUT", self._path, limits[self.name])
 
     def _get(self) -> Operation[LimitInfo]:
         """Returns its settings, use and holds."""
@@ -66,6 +68,25 @@ class Limit(NamedLimit):
                 raise
         yield from self._client.create_limit(self.name)
         return (yield from request_limits(self._client, method, path, body))
+
+
+def _settings_of(options: LimitOptions) -> Wire:
+    """Validates a limit's options, and returns those that are set."""
+    settings = {name: value for name, value in to_wire(options, LimitOptions).items() if value is not None}
+    for name in CONCURRENCY_OPTIONS:
+        if name in settings and (type(settings[name]) is not int or not 1 <= settings[name] <= _CONCURRENCY_MAX):
+            raise invalid_field(name, settings[name], f"an integer from 1 to {_CONCURRENCY_MAX}")
+    if settings.keys().isdisjoint(("max", "per")):
+        if settings.keys().isdisjoint(CONCURRENCY_OPTIONS):
+            raise invalid_field("max", None, "a rate with max and per, or else concurrency or group_concurrency")
+        for name in sorted(settings.keys() - CONCURRENCY_OPTIONS):
+            raise invalid_field(name, settings[name], "none without max and per, because it applies only to a rate")
+        return settings
+    if type(settings.get("max")) is not int or not 1 <= settings["max"] <= COST_MAX:
+        raise invalid_field("max", options.get("max"), f"an integer from 1 to {COST_MAX}")
+    if not 1 <= parse_duration(settings.get("per", "0s")) <= _PER_MAX:
+        raise invalid_field("per", options.get("per"), "seconds or a timedelta, from 1 s to 31 days")
+    return {"per_group": False, "count_resumes": True} | settings
 
 
 def request_limits(client: Client, method: str, path: str, body: Wire | None = None) -> Operation[Wire]:

@@ -6,12 +6,12 @@ from typing import Any
 
 from . import _shared_keys, _task_cost, _task_rules
 from ._attached.server import AttachedServer, State
-from ._client import Client
+from ._client import Client, Hooks
 from ._http import blocking, connection, transport
 from ._http.database_id import KnownDatabases
 from ._http.newer_fields import NewerFields
 from ._job_events import ResultEvent, StateEvent
-from ._records import Attempt, Job, JobQueueInfo, JobStep, MemberCounts
+from ._records import Attempt, Job, JobQueueInfo, JobStep, LimitInfo, MemberCounts
 from ._send import PreparedJob
 from ._steps.inferred import error_fields, repeats
 from ._stores import memory_calls, memory_journal, memory_stream, steps
@@ -51,6 +51,10 @@ def _restore_server(self: AttachedServer, state: dict[str, Any]) -> None:
     vars(self).update(state, _state=State.STOPPED, _output=b"", _failure=None)
 
 
+def _restore_hooks(self: Hooks, state: dict[str, Any]) -> None:
+    vars(self).update(state, listeners={"started": []} | state["listeners"])
+
+
 def _restore_record(self: Any, state: list[Any]) -> None:
     for at, field in enumerate(dataclasses.fields(self)):
         object.__setattr__(self, field.name, state[at] if at < len(state) else field.default)
@@ -69,11 +73,13 @@ def install() -> None:
     Job.__setstate__ = _restore_record  # type: ignore[attr-defined]
     JobQueueInfo.__setstate__ = _restore_record  # type: ignore[attr-defined]
     JobStep.__setstate__ = _restore_record  # type: ignore[attr-defined]
+    LimitInfo.__setstate__ = _restore_record  # type: ignore[attr-defined]
     MemberCounts.__setstate__ = _restore_record  # type: ignore[attr-defined]
     PreparedJob.__setstate__ = _restore_record  # type: ignore[attr-defined]
     ResultEvent.__setstate__ = _restore_record  # type: ignore[attr-defined]
     StateEvent.__setstate__ = _restore_record  # type: ignore[attr-defined]
     Client.__setstate__ = _restore_with_defaults  # type: ignore[attr-defined]
+    Hooks.__setstate__ = _restore_hooks  # type: ignore[attr-defined]
     registry.Registry.__setstate__ = _restore_with_defaults  # type: ignore[attr-defined]
     connection.Connection.__setstate__ = _restore_connection  # type: ignore[attr-defined]
     AttachedServer.__setstate__ = _restore_server  # type: ignore[attr-defined]

@@ -12,6 +12,8 @@ Duration: TypeAlias = float | timedelta
 """Seconds, or a timedelta."""
 
 COST_MAX = 10**12
+CONCURRENCY_OPTIONS = ("concurrency", "group_concurrency")
+"""Those of a named limit."""
 
 
 class Group(TypedDict):
@@ -45,6 +47,8 @@ class CircuitBreaker(TypedDict, total=False):
 
 
 class LimitOptions(TypedDict, total=False):
+    """A limit has a rate, which is `max` and `per`, a concurrency, or both."""
+
     max: int
     """The greatest total cost of the jobs that start in any window, from 1 to 10^12."""
     per: Duration
@@ -53,6 +57,10 @@ class LimitOptions(TypedDict, total=False):
     """Gives each group its own window. Default: false."""
     count_resumes: bool
     """Whether a job that resumes after a sleep or wait counts again. Default: true."""
+    concurrency: int | None
+    """The most active jobs in all its queues, from 1 to 1,000,000. Default: no limit."""
+    group_concurrency: int | None
+    """The same for each group. A job without a group counts only towards `concurrency`. Default: no limit."""
 
 
 class JobSettings(TypedDict, total=False):
@@ -78,6 +86,8 @@ class JobSettings(TypedDict, total=False):
     """How long the job may wait before it is deleted. Default: 14 days."""
     delete_after: Duration
     """How long the finished job and its result are kept; 0 is forever. Default: 7 days."""
+    delete_failed_after: Duration | None
+    """How long a failed or cancelled job is kept instead; 0 is forever. Default: as long as `delete_after`."""
     dead_letter: str | None
     """The job queue that receives a copy if the job fails for good."""
     on_complete: str | None
@@ -273,7 +283,7 @@ _DURATIONS = {
     *("retry_delay", "retry_delay_max", "expire_in", "heartbeat", "retention", "delete_after", "throttle"),
     *("dedup_window", "min_interval", "look_back", "visibility_timeout", "ttl", "wait", "rate_limit.per"),
     *("group_rate_limit.per", "backoff.initial", "backoff.max", "debounce_delay", "debounce_delay_max"),
-    *("per", "circuit_breaker.max_open"),
+    *("per", "circuit_breaker.max_open", "delete_failed_after"),
 }
 _TIMES = {"start_at", "created_after", "created_before", "finished_after", "finished_before", "until"}
 _FREQUENCIES = {1: "SECONDLY", 60: "MINUTELY", 3600: "HOURLY"}

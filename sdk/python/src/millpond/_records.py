@@ -215,6 +215,7 @@ class LimitGroup:
 class LimitInfo:
     name: str
     max: int
+    """A limit without a rate has the largest one, 10^12 per second."""
     per: float
     """In seconds."""
     per_group: bool
@@ -227,6 +228,10 @@ class LimitInfo:
     held_until: datetime | None
     held_groups: tuple[HeldGroup, ...]
     """The first 100."""
+    concurrency: int | None = None
+    group_concurrency: int | None = None
+    active: int | None = None
+    """The jobs that count towards its concurrency. None if it has neither kind."""
 
 
 @dataclass(frozen=True, slots=True)

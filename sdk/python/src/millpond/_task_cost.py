@@ -1,7 +1,7 @@
 """What a task's jobs count against the limit of their queue."""
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from decimal import Decimal
 from inspect import Signature, iscoroutinefunction
@@ -27,10 +27,16 @@ class TaskCost:
         with suppress(ValueError):
             self._accepted = signature_of(function) if function else self._accepted
 
-    def require_limit(self, queue_options: Wire, remedy: str) -> None:
-        if (self._function or self.declared) and not queue_options.get("limit"):
-            field = "cost" if self._function else "default_cost"
-            raise invalid_field(field, self._function or self.declared["cost"], f"none without a limit: {remedy}")
+    def require_limit(self, queue_options: Wire, limits: Mapping[str, Wire], remedy: str) -> None:
+        """`limits` has the options of those that the application declares."""
+        if not (self._function or self.declared):
+            return
+        field = "cost" if self._function else "default_cost"
+        value = self._function or self.declared["cost"]
+        if not (limit := queue_options.get("limit")):
+            raise invalid_field(field, value, f"none without a limit: {remedy}")
+        if limits.get(limit) and not limits[limit].get("max"):
+            raise invalid_field(field, value, f"none, because it applies only to a rate, which the limit {limit} lacks")
 
     def declared_names(self, options: Wire) -> list[str]:
         """Returns `cost` if the job gets the default, and not the value of a function or of the call."""

@@ -65,6 +65,8 @@ class TestServer:
         self._connection = Connection(server, environment=self.environment, schema=DEFAULT_SCHEMA if store else None)
         self._inspector = Millpond(url=self.url, tracing=False)
         self._previous: Connection | None = None
+        self._replaying: set[tuple[str, str]] = set()
+        """The queue and ID of each job whose last run has ended only for a workflow's replay."""
 
     def __enter__(self) -> Self:
         self._previous, Client.test_server = Client.test_server, self._connection
@@ -205,7 +207,7 @@ class TestServer:
     def _work(self, registry: Registry, job: Wire, raise_errors: bool, deadline: float) -> Operation[Job | None]:
         """Returns None if the job was released only for a workflow's replay."""
         reports = _Reports(self._connection, job)
-        execution = yield from _run_with_replays(registry, job, reports, deadline)
+        execution = yield from self._run_with_replays(registry, job, reports, deadline)
         job_path = f"/jobQueues/{job['queue']}/jobs/{job['id']}"
         request = self._connection.request
         verb = execution.settlement.verb
@@ -240,17 +242,25 @@ class TestServer:
                 return
         yield from settle_unfenced(execution, settlement.verb)
 
-
-def _run_with_replays(registry: Registry, job: Wire, reports: "_Reports", deadline: float) -> Operation[Execution]:
-    """Keeps the lease, so that no rate limit counts a replay. Only a release discards the chunks that one repeats."""
-    while True:
-        execution = Execution(registry, deepcopy(job), reports.add)
-        execution.state.replay_every_step()
-        yield _Run(execution)
-        if not execution.asks_for_replay or reports.has_emitted or now() >= deadline:
-            return execution
-        yield from reports.store()
-        job = job | {"has_run_under_lease": True, "resumed": True}
+    def _run_with_replays(
+        self, registry: Registry, job: Wire, reports: "_Reports", deadline: float
+    ) -> Operation[Execution]:
+        """Keeps the lease, so that no rate limit counts a replay. Only a release discards the chunks that one repeats."""
+        address = job["queue"], job["id"]
+        while True:
+            execution = Execution(registry, deepcopy(job), reports.add)
+            execution.state.replay_every_step()
+            if address in self._replaying:
+                self._replaying.remove(address)
+                execution.continue_test_run()
+            yield _Run(execution)
+            if not execution.asks_for_replay:
+                return execution
+            self._replaying.add(address)
+            if reports.has_emitted or now() >= deadline:
+                return execution
+            yield from reports.store()
+            job = job | {"has_run_under_lease": True, "resumed": True}
 
 
 def _clear_holds(held: JobQueue | Limit) -> None:

@@ -21,6 +21,7 @@ from .._errors import (
     JobSuspended,
     RetryAfterError,
     SnoozeError,
+    TaskInterrupted,
     TaskTimeout,
     TerminalError,
     UnknownTaskError,
@@ -28,7 +29,7 @@ from .._errors import (
     holds_of,
     invalid_field,
 )
-from .._events import Announcement, CompletedEvent, FailureEvent
+from .._events import AnnounceInRun, Announcement, CompletedEvent, FailureEvent, StartedEvent
 from .._integrations import sentry, tracing
 from .._middleware import Chain
 from .._operation import Loop, Operation, arun, run, wait_for
@@ -120,6 +121,7 @@ class Execution:
         """Whether the task has returned a value other than the output of its `complete()`, which a commit ignores."""
         self.interruptible: AbstractContextManager[object] = nullcontext()
         """Entered while a `def` runs its own code."""
+        self._announces_start = True
         self._client = registry.client
         self._codec_error: CodecError | None = None
         try:
@@ -177,6 +179,10 @@ class Execution:
 
     def stop_between_steps(self) -> None:
         self.state.stop_between_steps()
+
+    def continue_test_run(self) -> None:
+        """Notes that a test helper replays the workflow here, which is no new run for the listeners."""
+        self._announces_start = False
 
     def adopt_commit(self) -> None:
         """Notes that the task's own transaction has completed the job, however the task then ended."""
@@ -388,6 +394,7 @@ class Execution:
         """Returns the result or the exception, because a generator cannot pass a StopIteration on."""
         task_run = self.task_run
         try:
+            yield from self._announce_start(loop)
             yield from self._load()
             with Chain("attempt") as chain:
                 try:
@@ -405,6 +412,16 @@ class Execution:
         except BaseException as error:  # noqa: BLE001 - raised again once the steps are stored
             return None, error
         return chain.result, None
+
+    def _announce_start(self, loop: Loop) -> Operation[None]:
+        if not self._client.middleware.listeners["started"] or not self._announces_start or self.state.is_check:
+            return
+        for member in self._decoded_members:
+            yield AnnounceInRun(Announcement("started", StartedEvent(member.context)), loop)
+        # An interruption that came during a listener has missed the task.
+        self._raise_if_timed_out()
+        if self.state.notice_cancellation():
+            raise TaskInterrupted(self.state.cause)
 
     def _load(self) -> Operation[None]:
         """Refuses a job whose input or steps cannot be decoded, since a newer worker may have the key."""

@@ -8,10 +8,11 @@ from typing import Any, Literal, TypeVar, cast, overload
 from .._client import Client, EventName
 from .._context import JobContext
 from .._errors import invalid_field
-from .._events import CompletedEvent, FailureEvent
+from .._events import CompletedEvent, FailureEvent, StartedEvent
 from .._middleware import Layer, OutgoingJob, check_layer
 from .registry import Registry
 
+OnStarted = TypeVar("OnStarted", bound=Callable[[StartedEvent], object])
 OnCompleted = TypeVar("OnCompleted", bound=Callable[[CompletedEvent], object])
 OnFailure = TypeVar("OnFailure", bound=Callable[[FailureEvent], object])
 Lifespan = TypeVar("Lifespan", bound=Callable[[], AsyncIterator[None]])
@@ -38,15 +39,19 @@ class HookMethods:
         self._client.hooks.attempt += attempts
 
     @overload
+    def on(self, event: Literal["started"]) -> Callable[[OnStarted], OnStarted]: ...
+    @overload
     def on(self, event: Literal["completed"]) -> Callable[[OnCompleted], OnCompleted]: ...
     @overload
     def on(self, event: Literal["retried", "failed"]) -> Callable[[OnFailure], OnFailure]: ...
+    @overload
+    def on(self, event: Literal["started"], listener: OnStarted) -> OnStarted: ...
     @overload
     def on(self, event: Literal["completed"], listener: OnCompleted) -> OnCompleted: ...
     @overload
     def on(self, event: Literal["retried", "failed"], listener: OnFailure) -> OnFailure: ...
     def on(self, event: EventName, listener: Any = None) -> Any:
-        """Adds a `def` or `async def` that the worker calls once an attempt's end is stored. Also a decorator."""
+        """Adds a `def` or `async def` that the worker calls before a run, or once its end is stored. Also a decorator."""
         listeners = self._listeners(event)
 
         def register(listener: Any) -> Any:
@@ -64,5 +69,5 @@ class HookMethods:
 
     def _listeners(self, event: str) -> list[Callable[[Any], Any]]:
         if event not in self._client.hooks.listeners:
-            raise invalid_field("event", event, "completed, retried or failed")
+            raise invalid_field("event", event, "completed, retried or failed, or started")
         return self._client.hooks.listeners[event]

@@ -165,7 +165,7 @@ class Registry:
                 raise invalid_field(option, wanted, expected)
             added[option] = wanted
         remedy = f"pass queue= and limit=, or put app.declare_queue({queue!r}, limit=...) above the task"
-        task._rules.cost.require_limit(declared | added, remedy)
+        task._rules.cost.require_limit(declared | added, self.client.limits, remedy)
         task._rules.require_breaker(declared | added, remedy.replace("limit=", "circuit_breaker="))
         if added:
             self.shared_settings[queue] = shared | added
@@ -176,7 +176,7 @@ class Registry:
         if task.name in self.queues and not (other and _is_same_definition(other.function, task.function)):
             raise invalid_field("name", task.name, "the name of a queue without another task or a handler")
         options = self.client.queue_options.get(task.name, {}) | task._declared
-        task._rules.cost.require_limit(options, "pass limit= too")
+        task._rules.cost.require_limit(options, self.client.limits, "pass limit= too")
         task._rules.require_breaker(options, "pass circuit_breaker= too")
         task._rules.require_policy(options)
         self.queue_tasks[task.name] = task

@@ -1,11 +1,8 @@
 """Reports the failed tries of a workflow's steps as a task's failed attempts are: in the log, and to listeners."""
 
-import asyncio
-from dataclasses import dataclass
-
 from .._attempt.state import AttemptState
 from .._context import current_job, describe, task_logger
-from .._events import Announcement, FailureEvent
+from .._events import AnnounceInRun, Announcement, FailureEvent
 from .._operation import Loop, Operation
 
 
@@ -15,19 +12,4 @@ def announce_retry(loop: Loop, attempt: AttemptState, step: str, error: Exceptio
     if attempt.client.middleware.listeners["retried"]:
         with attempt.as_current():
             event = FailureEvent(current_job(), error, seconds)
-        yield _Announce(Announcement("retried", event), loop)
-
-
-@dataclass(slots=True)
-class _Announce:
-    announcement: Announcement
-    loop: Loop
-
-    def run(self) -> None:
-        self.announcement.run(self.loop)
-
-    async def arun(self) -> None:
-        if self.announcement.is_async:
-            await self.announcement.arun()
-        else:
-            await asyncio.to_thread(self.announcement.run, asyncio.get_running_loop())
+        yield AnnounceInRun(Announcement("retried", event), loop)

@@ -65,12 +65,14 @@ class Fetcher:
         if not self.sources:
             return
         self._pool.announce_orphans(self._reserved)
-        free = self._pool.free - self._reserved
+        unused = self._pool.free
+        free = unused - self._reserved
         idle = [source for source in self.sources if not source.is_fetching]
         completions = self._leases.completions
         # Decided before a busy queue takes the free slots, or the other queues would never be watched.
         wanted = {source for source in idle if free > 0 and not source.is_ready and not completions[source.name]}
-        self._watcher.cover(self.sources, wanted, free)
+        full = {source for source in self.sources if self._room(source) <= 0} if unused > 0 else {*self.sources}
+        self._watcher.cover(self.sources, wanted - full, full, free)
         if self._leases.is_storing_hold:
             # A fetch could arrive before the hold, and lease jobs of any queue that shares the held limit.
             free = 0

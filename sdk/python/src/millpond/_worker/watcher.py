@@ -17,6 +17,8 @@ from .streak import Streak
 
 # The delay of a watch that no queue is waiting for.
 _RENEWAL_DELAY = 0.1
+# How long a watch goes on waiting for a queue without a free slot. Short jobs would otherwise cost two watches each.
+_WITHDRAWAL_DELAY = 0.1
 _POLL_INTERVAL = 1.0
 _FAREWELL_TIMEOUT = 0.5
 _STOPPING_MAX = 1000
@@ -62,6 +64,7 @@ class Watcher:
         self._number = 0
         self._last_cancellation = 0
         self._renew_at = 0.0
+        self._withdraw_at = math.inf
         self._not_before = 0.0
         self._omits_stopping_until = 0.0
         self._sent = _Acknowledgement(0, {})
@@ -72,8 +75,11 @@ class Watcher:
         """Whether the server knows which of the worker's cancelled tasks have ended."""
         return not self._link.has_watches or self._confirmed == self._acknowledgement()
 
-    def cover(self, sources: list[Source], wanted: set[Source], free: int) -> None:
-        """Sends a watch, unless the one in flight already waits for `wanted` and has the current acknowledgement."""
+    def cover(self, sources: list[Source], wanted: set[Source], full: set[Source], free: int) -> None:
+        """Sends a watch, unless the one in flight already waits for `wanted` and has the current acknowledgement.
+
+        It stops waiting for those in `full`, which have no free slot, because a watch keeps a claim on a named limit.
+        """
         if now() < self._not_before:
             return
         if not self._link.has_watches:
@@ -83,7 +89,9 @@ class Watcher:
             return
         acknowledgement = self._acknowledgement()
         is_due = (wanted or now() >= self._renew_at) if self._covered is None else not wanted <= self._covered
-        if is_due or acknowledgement != self._sent:
+        waits_for_full = bool(self._covered and self._covered & full)
+        self._withdraw_at = min(self._withdraw_at, now() + _WITHDRAWAL_DELAY) if waits_for_full else math.inf
+        if is_due or now() >= self._withdraw_at or acknowledgement != self._sent:
             self._covered = wanted
             self._sent = acknowledgement
             self._number += 1

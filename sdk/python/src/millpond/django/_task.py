@@ -88,7 +88,9 @@ class MillpondTask(Task):  # type: ignore[type-arg]
             backend_options = self.get_backend().options
             queue_options = backend_options.get("queue_options", {}).get(self.queue_name, {})
             rules = rules_of(self, backend_options)
-            rules.cost.require_limit(queue_options, _remedy("limit", self.queue_name))
+            rules.cost.require_limit(
+                queue_options, backend_options.get("limits", {}), _remedy("limit", self.queue_name)
+            )
             rules.require_breaker(queue_options, _remedy("circuit_breaker", self.queue_name))
             rules.require_policy(queue_options)
             defined_tasks[self.module_path] = self
