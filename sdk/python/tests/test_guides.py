@@ -36,6 +36,7 @@ PAGES = [
     "serve-many-tenants",
     "run-jobs-in-order",
     "limit-the-rate",
+    "limit-concurrency",
     "report-progress",
     "follow-a-job",
     "report-errors-and-log",
@@ -78,6 +79,8 @@ def test_the_job_recipes(server, app, worker, monkeypatch):
     assert [job.data["args"] for job in app.job_queue("orders").fetch(2)] == [["charge"]]
     emails = app.job_queue("emails").get().raw["spec"]
     assert (emails["rate_limit"]["max"], emails["group_rate_limit"]["max"]) == (5, 100)
+    account = app.limit("account").get()
+    assert (account.concurrency, account.group_concurrency) == (20, 1)
 
 
 def test_the_transaction_recipe(database, worker, monkeypatch):

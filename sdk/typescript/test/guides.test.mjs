@@ -161,6 +161,19 @@ follow('schedule-jobs', async () => {
 
 follow('run-jobs-in-order', async () => {
   assert.deepEqual(await payloads(client.jobQueue('orders').fetch({ maxJobs: 2 })), ['charge'])
+  const { value: job } = await client.jobQueue('orders').findJobs().next()
+  assert.equal(job.deleteFailedAfterMs, 0)
+})
+
+follow('limit-concurrency', async () => {
+  const { concurrency, groupConcurrency, queues } = await client.limit('account').get()
+  assert.deepEqual([concurrency, groupConcurrency, queues], [20, 1, ['import', 'reconcile']])
+})
+
+// scripts/soak/bullmq runs this page's mappings beside BullMQ.
+follow('switch-from-bullmq', async () => {
+  const { concurrency, queues } = await client.limit('history').get()
+  assert.deepEqual([concurrency, queues], [1, ['prune', 'snapshot']])
 })
 
 test('limit-the-rate', { timeout }, async (t) => {

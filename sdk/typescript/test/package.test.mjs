@@ -20,6 +20,7 @@ const sdk = resolve(import.meta.dirname, '..')
 const TYPE_CHECKED_GUIDES = [
   'call-other-tasks',
   'follow-a-job',
+  'limit-concurrency',
   'limit-the-rate',
   'prevent-duplicate-jobs',
   'replay-dead-letters',
