@@ -36,6 +36,7 @@ const BOUNDS = {
   // A delay is often computed from a time that has just passed.
   delayMs: { ...range(0, CENTURY), clampedBySdk: -1 },
   deleteAfterMs: range(0, CENTURY),
+  deleteFailedAfterMs: range(0, CENTURY),
   expireInMs: range(1000, 14 * DAY),
   group: { accepted: groups(text(255).accepted), refused: groups(text(255).refused) },
   heartbeatMs: range(1000, 14 * DAY),

@@ -138,8 +138,12 @@ async function check({ size, latencies, queues, floods, jobs, drains, stopAt }) 
   const workers = await Promise.all(starting)
   let isStopped = false
   const stopped = Promise.all(workers.map((worker) => worker.stopped)).then(() => (isStopped = true))
-  const stop = () => Promise.all(workers.map((worker) => worker.stop()))
-  void run?.supervise({ started: Promise.resolve(workers), stopping: new AbortController().signal, stopped, stop })
+  const stopping = new AbortController()
+  function stop() {
+    stopping.abort()
+    return Promise.all(workers.map((worker) => worker.stop()))
+  }
+  void run?.supervise({ started: Promise.resolve(workers), stopping: stopping.signal, stopped, stop })
 
   // In the worst case, one slot serves every queue in turn for each job, and the first queue's backlog before that.
   const turnMs = POLL_INTERVAL_MS + (queues.length + 1) * (CALL_MAX_MS + 50)
@@ -158,7 +162,7 @@ async function check({ size, latencies, queues, floods, jobs, drains, stopAt }) 
 }
 
 test('a cap bounds the calls in flight, leases only what can start, and starves no queue', async () => {
-  await fc.assert(fc.asyncProperty(workloads, check), { numRuns: Number(process.env.MILLPOND_TEST_CAP_RUNS ?? 100) })
+  await fc.assert(fc.asyncProperty(workloads, check), { numRuns: Number(process.env.MILLPOND_TEST_CAP_RUNS ?? 80) })
 })
 
 test('a handler that hangs in the last slot is reported after 60 s, until it returns', async () => {

@@ -197,7 +197,9 @@ export interface CallStatus {
   error?: string
 }
 
-/** The sleep, wait, call or step's retry delay of a suspended job that ends first. */
+/** The sleep, wait, call or step's retry delay of a suspended job that ends first, or a wait or call beside that sleep. */
 export interface JobWait extends Pick<JobStep, 'name' | 'deadline'> {
   kind: 'sleep' | 'wait' | 'run' | 'call'
+  /** The name of a sleep beside this wait or call that ends first, as in a race. The job's `startAt` is its end. */
+  sleep?: string
 }
