@@ -38,6 +38,8 @@ LIMITED = """
                     alone.using(queue=job.queue).job(job.id).cancel()
                     wait(how, polite=True)
                 case "timeout" | "hold":
+                    # A timeout frees the place at once, so the next job may start before this one returns.
+                    lock.close()
                     wait(how, polite=True)
                 case "suspend":
                     job.receive_signal("never")
@@ -128,6 +130,53 @@ def test_every_ending_frees_the_limit_for_a_draining_worker_with_several_queues(
     assert (recursive.get().output, runs("overlap"), limited.one.get().active) == (6, [], 0)
 
 
+def test_a_drain_waits_for_the_turn_of_a_worker_that_has_gone(limited, worker, proxy):
+    unworked = limited.app.job_queue("c")
+    unworked.send(), unworked.send()
+    [active] = unworked.fetch()
+    handle = limited.alone.enqueue("return")
+    is_claimed = False
+
+    def claim_turn(path, _):
+        """Frees the place just before the worker's first fetch, while the other queue has the turn."""
+        nonlocal is_claimed
+        if path.endswith("/a:fetch") and not is_claimed:
+            is_claimed = True
+            assert not unworked.fetch(wait=0.001)
+            unworked.complete(active)
+
+    proxy.before = claim_turn
+    assert worker("--drain", "--queues", "a", STORE=proxy.url).wait(WAIT) == 0
+    assert handle.get().status == "completed"
+
+
+def test_a_drain_waits_a_second_for_a_rate_only_if_the_limit_has_a_concurrency(tasks, worker, proxy):
+    tasks.app.limit("named", max=1, per=1, group_concurrency=1).ensure()
+    tasks.app.limit("named-rate", max=1, per=1).ensure()
+    extend_tasks("""
+        app.limit("soon", max=1, per=1, concurrency=1)
+        app.limit("late", max=1, per=3600, concurrency=1)
+        app.limit("rate", max=1, per=1)
+        for name in ("soon", "late", "rate", "named", "named-rate"):
+            app.declare_queue(name, limit=name)
+    """)
+    queues = ["soon", "late", "rate", "named", "named-rate"]
+    tasks.app.enqueue_all([tasks.pid.using(queue=name).prepare() for name in queues * 2])
+    asked = set()
+    proxy.before = lambda path, body: b"include_limit_delay" in body and asked.add(path.split("/")[-1])
+    assert worker("--drain", "--queues", ",".join(queues), STORE=proxy.url).wait(WAIT) == 0
+    counts = {"soon": 2, "named": 2, "late": 1}
+    assert {name: tasks.app.job_queue(name).get().completed_count for name in counts} == counts
+    # On a slow machine, the second jobs of the others also run without a wait.
+    assert asked == {f"{name}:fetch" for name in counts}
+
+
+def test_a_drain_stops_waiting_for_a_turn_that_never_comes(limited, worker, proxy):
+    patch_worker("supervisor._TURN_WAIT_MAX = 0.3")
+    proxy.before = lambda path, _: path.endswith(":fetch") and (200, b'{"jobs": [], "limit_delay": "0.1s"}')
+    assert worker("--drain", "--queues", "a", STORE=proxy.url).wait(WAIT) == 0
+
+
 @pytest.mark.parametrize("ending", ["stop", "kill"])
 def test_the_end_of_a_worker_frees_the_limit(limited, worker, ending):
     limited.alone.using(heartbeat=1 if ending == "kill" else 1000).enqueue("hold")
@@ -146,27 +195,29 @@ def test_a_worker_without_a_free_slot_neither_watches_nor_fetches(limited, worke
         watcher.LONG_POLL = {10 * WAIT}
         watcher.duration = lambda seconds: f"{{min(seconds, 20)}}s"
     """)
-    watched = []
+    # By number, because the proxy's threads can see the watches out of order.
+    watched = {}
     withdrawn = threading.Event()
 
     def note_watch(path, body):
         if path.endswith(":watch"):
-            queues = {each["queue"] for each in json.loads(body)["queues"] if each["max_jobs"]}
-            watched.append(queues)
+            watch = json.loads(body)
+            queues = watched[watch["number"]] = {each["queue"] for each in watch["queues"] if each["max_jobs"]}
             if queues == {"a"}:
                 withdrawn.wait(2 * WAIT)
 
     proxy.before = note_watch
     worker("--queues", "default,a", "--concurrency", "1", STORE=proxy.url)
-    eventually(lambda: {"default", "a"} in watched)
+    eventually(lambda: {"default", "a"} in [*watched.values()])
     limited.wait.enqueue("busy")
     started("busy")
-    eventually(lambda: not watched[-1])
-    withdrawn.set(), watched.clear(), proxy.paths.clear()
+    withdrawal = eventually(lambda: not watched[last := max([*watched])] and last)
+    withdrawn.set(), proxy.paths.clear()
     waiting = limited.alone.enqueue("return")
     limited.factorial.enqueue(0)
     other = limited.app.job_queue("b")
     other.complete(eventually(other.fetch))
-    assert not any(watched) and not any(path.endswith(":fetch") for path in proxy.paths)
+    assert not any(queues for number, queues in [*watched.items()] if number > withdrawal)
+    assert not any(path.endswith(":fetch") for path in proxy.paths)
     finish("busy")
     assert waiting.result(WAIT) == "return"

@@ -157,7 +157,9 @@ def test_retries_and_their_events_follow_the_type_of_the_exception(millpond_serv
 def test_bad_declarations_are_named():
     app = Millpond()
     pytest.raises(MillpondError, app.use, attempt=aend).match("attempt is .* a def that yields once")
-    pytest.raises(MillpondError, app.on, "done").match("event is 'done', expected completed, retried or failed")
+    pytest.raises(MillpondError, app.on, "done").match(
+        "event is 'done', expected started, completed, retried or failed"
+    )
     pytest.raises(MillpondError, app.task(retry_on=ValueError()), end).match(r"retry_on is ValueError\(\)")
     pytest.raises(MillpondError, app.task(end).using, retry_on=ValueError).match("retry_on is not an option")
 

@@ -50,3 +50,21 @@ test('an older server refuses it by name, and only if it is given', async (t) =>
     message: /does not support deleteFailedAfterMs; upgrade it$/
   })
 })
+
+test('a send, an update and a search say that an older server needs an upgrade, unless the option is misplaced', async (t) => {
+  const { app, proxy } = await proxiedApp(t)
+  const queue = app.jobQueue((await fixture.newQueue()).name)
+  // An unknown option gets the real list of fields, and the response then names the newer one instead.
+  for (const [field, key, call] of [
+    ['deleteFailedAfterMs', 'delete_failed_after', (options) => queue.send(1, options)],
+    ['deleteFailedAfterMs', 'delete_failed_after', (options) => queue.update(options)],
+    ['dedupKey', 'dedup_key', (options) => collect(queue.findJobs(options))]
+  ]) {
+    proxy.rewrite = (text) => text.replace(`, ${key}`, '').replaceAll('newer', key)
+    const message = `this Millpond server does not support ${field}; upgrade it`
+    await assert.rejects(call({ newer: 1 }), { code: 'unknown_field', field, message })
+  }
+  proxy.rewrite = undefined
+  await assert.rejects(queue.update({ dedupKey: 'key' }), { message: /^dedupKey is not a field/ })
+  await assert.rejects(collect(queue.findJobs({ deleteFailedAfterMs: 1 })), { message: /is not a field/ })
+})

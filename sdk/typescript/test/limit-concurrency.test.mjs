@@ -29,9 +29,16 @@ const ENDINGS = {
   'is released by a stop': { end: ({ workers }) => workers.stop({ timeoutMs: 0 }) }
 }
 
+/** Starts a task's worker on the client of the file, which spares each test a heartbeat thread of its own. */
+async function workShared(t, task) {
+  const workers = await work(fixture.millpond, { tasks: [task] })
+  t.after(() => workers.stop({ timeoutMs: 0 }))
+  return workers
+}
+
 /** Starts a job that takes the only place of a limit, and enqueues one of another task that has its own worker. */
 async function occupy(t, options, handler) {
-  const app = newApp(t)
+  const app = fixture.millpond
   const limit = app.limit(newName(), { concurrency: 1 })
   const started = withResolvers()
   const task = app.task(newName(), { limit, retryDelayMs: HOUR_MS, logFailures: false, ...options }, (_, job) => {
@@ -39,11 +46,11 @@ async function occupy(t, options, handler) {
     return handler(job)
   })
   const job = await task.enqueue()
-  const workers = await work(app, { tasks: [task] })
+  const workers = await workShared(t, task)
   await started.promise
   const other = app.task(newName(), { limit }, () => 'ran')
   const waiting = await other.enqueue()
-  await work(app, { tasks: [other] })
+  await workShared(t, other)
   return { limit, task, job, workers, waiting }
 }
 
@@ -122,6 +129,29 @@ test('a drain waits for the turn of a worker that has gone', async (t) => {
   await work(app, { drain: true })
   assert.equal(await job.result({ timeoutMs: 0 }), 'ran')
   assert.equal((await unworked.get()).state, 'created')
+})
+
+describe('a drain under a rate', { concurrency: true }, () => {
+  for (const [name, options, isDeclared, waits] of [
+    ['waits a second if the limit has a concurrency', { perMs: 1000, concurrency: 1 }, true, true],
+    ['waits a second if a limit that it only names has one', { perMs: 1000, groupConcurrency: 1 }, false, true],
+    ['does not wait for longer', { perMs: HOUR_MS, concurrency: 1 }, true, false],
+    ['does not wait without a concurrency', { perMs: 1000 }, true, false],
+    ['does not wait if a limit that it only names has none', { perMs: 1000 }, false, false]
+  ]) {
+    test(name, async (t) => {
+      const { app, proxy } = await proxiedApp(t)
+      const limit = (isDeclared ? app : newApp(t)).limit(newName(), { max: 1, ...options })
+      await limit.ensure()
+      const task = app.task(newName(), { limit: limit.name }, () => {})
+      const [, second] = await app.enqueueAll([task.prepare(), task.prepare()])
+      await work(app, { drain: true })
+      // On a slow machine, the second job also runs without a wait.
+      const hasAsked = proxy.requests.some(({ body }) => body.includes('include_limit_delay'))
+      if (!waits && options.perMs === 1000) assert.equal(hasAsked, false)
+      else assert.equal((await second.get()).state, waits ? 'completed' : 'created')
+    })
+  }
 })
 
 test('each group has its own places, and why names the limit', async (t) => {

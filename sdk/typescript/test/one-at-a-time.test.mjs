@@ -38,7 +38,7 @@ const isDeferred = (job) => job.state !== 'active' && job.startAt > Date.now() +
 const WAITS = {
   sleep: ['Suspended', (job) => job.sleepFor('nap', HOUR_MS), isSuspended],
   signal: ['Suspended', (job) => job.receiveSignal('go'), isSuspended],
-  call: ['Suspended', (job, app) => job.call('child', app.task('child').prepare()), isSuspended],
+  call: ['Suspended', (job) => job.call('child', child.prepare()), isSuspended],
   "step's retry": [
     'Suspended',
     (job) => job.step('flaky', () => raise(new Error('down')), { retries: 1, retryDelayMs: HOUR_MS }),
@@ -53,25 +53,29 @@ const page = readFileSync(join(repository, 'docs/guides/limit-concurrency.md'), 
 const [columns, , ...rows] = page.match(/^\|.*/gm).map((line) => line.slice(2, -2).split(' | '))
 const table = new Map(rows.map((cells) => [cells[0], cells]))
 
-let server
+// The tests share a client, because each one starts a heartbeat thread.
+let server, app, child
 let tests = 0
-before(async () => (server = await startServer()))
-after(() => server.stop())
+before(async () => {
+  server = await startServer()
+  app = new Millpond({ url: server.url })
+  child = app.task('child')
+})
+after(() => app.close({ timeoutMs: 0 }).finally(() => server.stop()))
 
 /** Starts a worker, whose first job runs `handler`. Returns once that job has started. */
 async function startFirst(t, row, handler, kind = 'task') {
-  const app = new Millpond({ url: server.url })
   const name = `test-${++tests}`
-  t.after(() => app.close({ timeoutMs: 0 }))
   const options = { ...row.task, logFailures: false, ...(row.limit && { limit: app.limit(name, row.limit) }) }
   let firstId
   const task = app[kind](name, options, (_, job) => {
     firstId ??= job.id
-    return job.id === firstId ? handler(job, app) : null
+    return job.id === firstId ? handler(job) : null
   })
   const other = row.limit || row.work ? app.task(`${name}-other`, options, () => null) : task
   // A limit's second task has no worker, so that only the test can lease its job.
-  await app.work({ ...row.work, tasks: row.limit ? [task] : undefined, handleSignals: false })
+  const workers = await app.work({ ...row.work, tasks: row.work ? [task, other] : [task], handleSignals: false })
+  t.after(() => workers.stop({ timeoutMs: 0 }))
   if (!row.task?.schedule) await task.enqueue(null, row.send)
   await eventually('the first job starts', () => firstId)
   return { first: task.job(firstId), task, other }

@@ -129,6 +129,14 @@ class Declarations:
         if (yield from self._post({"mode": "ensure"}, [], [name], None)) is None:
             raise _needs_newer_server("limit", f"the limit {name}")
 
+    def may_have_concurrency(self, limit: str) -> Operation[bool]:
+        """Returns whether a limit has a concurrency. One that is neither declared here nor readable may have one."""
+        try:
+            settings = self._limits.get(limit) or (yield from self._server.request("GET", f"/limits/{limit}"))
+        except MillpondError:
+            return True
+        return any(map(settings.get, CONCURRENCY_OPTIONS))
+
     def apply(self, worker_id: str | None) -> Operation[list[str]]:
         """Returns the server's warnings."""
         queues = self._with_linked(self._applied, set())

@@ -179,3 +179,8 @@ function describe(value: unknown): string {
   if (!isObject(value) || value instanceof Date) return String(value)
   return Array.isArray(value) ? 'an array' : 'an object'
 }
+
+/** @internal Returns the message for a feature that an older server lacks. */
+export function unsupported(feature: string): string {
+  return `this Millpond server does not support ${feature}; upgrade it`
+}

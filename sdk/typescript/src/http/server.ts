@@ -1,6 +1,6 @@
 /** What a connection's server supports. It is assumed to have a feature until it refuses that. */
 
-import { hasCode, MillpondError } from '../base/errors.js'
+import { hasCode, MillpondError, unsupported } from '../base/errors.js'
 import { now } from '../base/timers.js'
 import { PROBE_INTERVAL_MS } from './retry.js'
 
@@ -70,8 +70,4 @@ export function namingUnsupported(error: unknown, options: readonly string[], co
   const field = options.find((option) => isUnknownField(error, option))
   if (field === undefined) return error
   return new MillpondError('unknown_field', unsupported(field + context), { ...(error as MillpondError), field })
-}
-
-export function unsupported(feature: string): string {
-  return `this Millpond server does not support ${feature}; upgrade it`
 }

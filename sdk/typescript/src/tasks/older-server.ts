@@ -1,9 +1,9 @@
 /** Declares the queue of a task to a server before 0.5.0, which has no `jobs:declare`. */
 
-import { hasCode, MillpondError } from '../base/errors.js'
+import { hasCode, MillpondError, unsupported } from '../base/errors.js'
 import { call } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
-import { isUnknownField, unsupported } from '../http/server.js'
+import { isUnknownField } from '../http/server.js'
 import type { JobQueue } from '../queues/job-queue.js'
 import type * as T from '../wire/types.js'
 import { NEWER, QUEUE_DEFAULTS } from './sending.js'

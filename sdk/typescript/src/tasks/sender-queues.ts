@@ -63,11 +63,12 @@ export class SenderQueues {
     return limit && cost && cost > (this.limits.get(limit)?.options?.max ?? Infinity) ? cost : undefined
   }
 
-  /** Returns whether a task has a limit with a concurrency, or one whose options are not declared here. */
-  mayShareConcurrency(task: string): boolean {
+  /** Returns whether a task's limit has a concurrency. One that is neither declared here nor readable may have one. */
+  async mayShareConcurrency(task: string, signal: AbortSignal): Promise<boolean> {
     const { limit } = this.optionsOf(task)
     if (!limit) return false
-    const options = this.limits.get(limit)?.options
+    const read = () => call<T.LimitInfo>(this.#connection, 'GET', `/limits/${limit}`, { untraced: true, signal })
+    const options = this.limits.get(limit)?.options ?? (await read().catch(() => undefined))
     return !options || hasConcurrency(options)
   }
 

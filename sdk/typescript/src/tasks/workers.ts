@@ -10,10 +10,11 @@ import {
   messageOf,
   MillpondError,
   namingRole,
-  refuseUnknown
+  refuseUnknown,
+  unsupported
 } from '../base/errors.js'
 import { pauseBeforeRetry, STOP_MARGIN_MS } from '../http/retry.js'
-import { isUnknownField, unsupported } from '../http/server.js'
+import { isUnknownField } from '../http/server.js'
 import { BoundedRun } from '../worker/bounded-run.js'
 import { Cap } from '../worker/cap.js'
 import { Vitals } from '../worker/vitals.js'
@@ -281,7 +282,7 @@ export class TaskWorkers {
       batchSize: 1,
       run: this.#run,
       cap: this.#cap,
-      sharesConcurrency: this.#registry.queues.mayShareConcurrency(task.name),
+      sharesConcurrency: () => this.#registry.queues.mayShareConcurrency(task.name, this.#stopping.signal),
       vitals,
       workflow: () => task.workflow
     }

@@ -1,9 +1,8 @@
 /** The native client's calls with the `db` option. */
 
-import { invalidField, MillpondError } from '../base/errors.js'
+import { invalidField, MillpondError, unsupported } from '../base/errors.js'
 import { canonicalJobId, isJobId, newJobId } from '../base/ids.js'
 import type { Connection } from '../http/connection.js'
-import { unsupported } from '../http/server.js'
 import { withCarrier, withoutCarrier } from '../tracing/carrier.js'
 import type { Instrumentation } from '../tracing/instrumentation.js'
 import type { FlowJobInput, JobInput } from '../wire/parts.js'

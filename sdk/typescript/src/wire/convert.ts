@@ -4,7 +4,7 @@
  * dropping them.
  */
 
-import { checkObject, invalidField, isObject, MillpondError } from '../base/errors.js'
+import { checkObject, invalidField, isObject, MillpondError, unsupported } from '../base/errors.js'
 
 /** Fields whose values, including their keys, belong to the user. */
 const VERBATIM = new Set([
@@ -15,17 +15,8 @@ const TIME = /^(time|.*_time|start_at|seen_at|started_at|.*_until|since|until|de
 const DURATIONS = new Set([
   ...['retry_delay', 'retry_delay_max', 'expire_in', 'retention', 'delete_after', 'heartbeat', 'delay', 'throttle'],
   ...['wait', 'grace', 'min_interval', 'look_back', 'bucket', 'statistics_retention', 'linger', 'max_open'],
-  ...[
-    'visibility_timeout',
-    'max_wait',
-    'ttl',
-    'initial',
-    'per',
-    'dedup_window',
-    'debounce_delay',
-    'debounce_delay_max'
-  ],
-  'delete_failed_after'
+  ...['visibility_timeout', 'max_wait', 'ttl', 'initial', 'per', 'dedup_window', 'debounce_delay'],
+  ...['debounce_delay_max', 'delete_failed_after']
 ])
 
 const DB_REFUSAL =
@@ -159,12 +150,28 @@ export function clientField(key: string, parent?: string): Field {
 const OTHER_FIELDS =
   /(?<=; known fields: | cannot be used together with )[\w, ]+$|(?<=, expected .{0,80})\b(?:dedup_\w+|debounce_\w+|singleton_key|depends_on)\b/g
 
+/** Fields that a server up to 0.5.0 lacks, each with an older field that only the same requests have. */
+const NEWER_FIELDS = new Map([
+  ['delete_failed_after', 'delete_after'],
+  ['dedup_key', 'created_after'],
+  ['task', 'created_after'],
+  ['exclude_children', 'created_after']
+])
+
+/** Returns whether a server has refused a field because it is too old, and not because the field is misplaced. */
+function isNewerField({ code, message }: MillpondError, key: string): boolean {
+  const older = code === 'unknown_field' && NEWER_FIELDS.get(key)
+  return !!older && message.split(/[:,] /).includes(older)
+}
+
 /** Rethrows an error with the client's names for its fields, without the part of the path that matches `prefix`. */
 export function rethrowWithClientField(error: unknown, prefix = /^/): never {
   if (!(error instanceof MillpondError) || error.status === undefined || error.field === undefined) throw error
-  const parent = error.field.split('.').at(-2)
+  const [key = '', parent] = error.field.split('.').reverse()
   const rename = (text: string) => text.replace(/\w+/g, (key) => clientField(key, parent).name)
   const field = rename(error.field.replace(prefix, ''))
-  const message = error.message.replace(error.field, () => field).replace(OTHER_FIELDS, rename)
+  const message = isNewerField(error, key)
+    ? unsupported(rename(key))
+    : error.message.replace(error.field, () => field).replace(OTHER_FIELDS, rename)
   throw new MillpondError(error.code, message, { ...error, field })
 }

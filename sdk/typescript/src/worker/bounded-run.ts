@@ -14,9 +14,12 @@ import type { Session } from './session.js'
 const IDLE_CHECK_INTERVAL_MS = 20
 /** How often a drain that waits for a rate limit asks again, since the job can be cancelled or the limit raised. */
 const LIMIT_CHECK_INTERVAL_MS = 1000
-/** The server's `limit_delay` while a named limit has room, but keeps it for another queue's turn. */
-const TURN_DELAY_MS = 250
-/** How long a drain without `maxMs` waits for its turn. That of a worker which has gone lasts 5 s. */
+/**
+ * The longest `limit_delay` that a drain without `maxMs` waits for. It covers another queue's turn at a free place, and
+ * is well above the delay of a rate per second, which the server rounds up.
+ */
+const TURN_DELAY_MAX_MS = 1500
+/** How long such a drain waits without progress. The turn of a worker that has gone lasts 5 s. */
 const TURN_WAIT_MAX_MS = 6000
 /** How long a drain waits for the server. A takeover by another server is much shorter. */
 const DRAIN_OUTAGE_MAX_MS = 60_000
@@ -98,10 +101,10 @@ export class BoundedRun {
     return this.#deadline !== undefined && now() >= this.#deadline
   }
 
-  /** Returns the time that a drain may wait for, given a fetch's `limit_delay`. Without `maxMs`, it waits only for a turn. */
+  /** Returns the time that a drain may wait for, given a fetch's `limit_delay`. */
   admissionAt(limitDelay = 'Infinity'): number {
     const delayMs = parseFloat(limitDelay) * 1000
-    return this.hasDeadline || delayMs === TURN_DELAY_MS ? now() + delayMs : Infinity
+    return this.hasDeadline || delayMs <= TURN_DELAY_MAX_MS ? now() + delayMs : Infinity
   }
 
   /** Ends the run, which rejects with the first such error once the workers have stopped. */
@@ -186,11 +189,14 @@ export class BoundedRun {
     this.#workers = workers
     let idle: { activity: number; since: number } | undefined
     while (!signal.aborted) {
+      // Only fetches that begin after the wait has passed may end it, however late the responses of earlier ones are.
+      const askedAt = now()
       await this.#untilNoneCanStart(workers, subject)
       const activity = activityOf(workers)
       if (idle?.activity !== activity) idle = { activity, since: now() }
       const admissionAt = Math.min(...workers.map((worker) => worker.admissionAt))
-      if (admissionAt >= (this.#deadline ?? idle.since + TURN_WAIT_MAX_MS)) break
+      if (admissionAt >= (this.#deadline ?? Infinity)) break
+      if (!this.hasDeadline && askedAt >= idle.since + TURN_WAIT_MAX_MS) break
       await sleep(Math.min(Math.max(admissionAt - now(), IDLE_CHECK_INTERVAL_MS), LIMIT_CHECK_INTERVAL_MS), signal)
     }
     this.#ended.abort()

@@ -1,8 +1,7 @@
 /** The holds that snoozed jobs ask for. One that cannot apply is reported, and its job still snoozes. */
 
-import { hasCode, MillpondError } from '../base/errors.js'
+import { hasCode, MillpondError, unsupported } from '../base/errors.js'
 import { call } from '../http/api.js'
-import { unsupported } from '../http/server.js'
 import { jobQueuePath } from '../wire/paths.js'
 import { HOLD_MAX_MS, type Hold } from './delays.js'
 import type { Owner } from './owner.js'

@@ -1,7 +1,6 @@
 /** The field `outage` of a failure, on a server that lacks it. */
 
-import { MillpondError } from '../base/errors.js'
-import { unsupported } from '../http/server.js'
+import { MillpondError, unsupported } from '../base/errors.js'
 import type { Owner } from './owner.js'
 
 /** Returns whether the server has refused the field. The worker then warns, and leaves it out for a while. */

@@ -6,11 +6,11 @@
  */
 
 import { clearTimeout, endOfTick, now, setTimer, until } from '../base/clock.js'
-import { invalidField, isQueueGone, messageOf, MillpondError } from '../base/errors.js'
+import { invalidField, isQueueGone, messageOf, MillpondError, unsupported } from '../base/errors.js'
 import { wellFormedJson } from '../base/well-formed.js'
 import { reachesServer } from '../http/connection.js'
 import { isOutage, isProxyPage, persist, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
-import { isUnknownField, unsupported } from '../http/server.js'
+import { isUnknownField } from '../http/server.js'
 import { PROGRESS_BYTES_MAX } from '../wire/request-limits.js'
 import { BYTES_IN_CHUNK, ChunkBuffer, type Chunk, type Origin, type StepSource } from './chunks.js'
 import type { Owner } from './owner.js'

@@ -76,8 +76,8 @@ export interface Supervision {
   run?: BoundedRun
   vitals?: Vitals
   cap?: Cap
-  /** Whether its queue's named limit may have a concurrency. A drain then waits for its turn, even without `maxMs`. */
-  sharesConcurrency?: boolean
+  /** Returns whether its named limit may have a concurrency. A drain then waits for its turn, even without `maxMs`. */
+  sharesConcurrency?: () => Promise<boolean>
   /** Returns the workflow whose jobs it can run, which a reload can change. */
   workflow?: () => WorkflowVersion | undefined
 }
@@ -108,7 +108,6 @@ export class Worker {
   readonly #started: Promise<void>
   readonly #concurrency: number
   readonly #boundedRun: BoundedRun | undefined
-  readonly #needsLimitDelay: boolean
   readonly #vitals: Vitals | undefined
   readonly #cap: Cap | undefined
   readonly #capped: CappedWorker = {
@@ -128,6 +127,7 @@ export class Worker {
   /** The number of calls of `recheck`, and how many of them preceded a fetch that has returned. */
   #rechecksAsked = 0
   #rechecksDone = 0
+  #needsLimitDelay: boolean
   #admissionAt = Infinity
   /** The fetches that may have leased a job. */
   #leasingFetches = 0
@@ -170,7 +170,7 @@ export class Worker {
   }
 
   private constructor(session: Session, queue: string, kind: WorkerKind<ActiveJob>, options: StartOptions) {
-    const { run, vitals, cap, sharesConcurrency = false, workflow, ...given } = options
+    const { run, vitals, cap, sharesConcurrency, workflow, ...given } = options
     const { concurrency = 1, batchSize, timeoutMs = TIMER_MAX_MS, signal, onError, ...filters } = given
     this.#concurrency = checkInteger('concurrency', concurrency, 1, CONCURRENCY_MAX)
     this.#freeSlots = concurrency
@@ -184,7 +184,7 @@ export class Worker {
     this.#workflow = workflow
     this.#kind = kind
     this.#boundedRun = run
-    this.#needsLimitDelay = run?.hasDeadline || sharesConcurrency
+    this.#needsLimitDelay = run?.hasDeadline ?? false
     this.#vitals = vitals
     this.#cap = cap
     const report = onError ?? ((error) => process.emitWarning(`worker of ${queue}: ${messageOf(error)}`))
@@ -214,7 +214,7 @@ export class Worker {
     const prepared = run
       ? Promise.all([retained, run.waitForServer(this.#stopping.signal, this.#owner.report)])
       : retained
-    this.#started = prepared ? prepared.then(() => this.#fetchFirst()) : this.#fetchFirst()
+    this.#started = prepared ? prepared.then(() => this.#fetchFirst(sharesConcurrency)) : this.#fetchFirst()
     const drained = this.#started.then(
       () => this.#run(),
       () => this.#watch.close()
@@ -311,7 +311,8 @@ export class Worker {
    * It does not wait, so a missing queue or an invalid filter fails the start. A full disk is left to the loop. Under a cap,
    * the worker has no slot yet, and so asks for no job.
    */
-  async #fetchFirst(): Promise<void> {
+  async #fetchFirst(sharesConcurrency?: Supervision['sharesConcurrency']): Promise<void> {
+    if (this.#boundedRun && sharesConcurrency) this.#needsLimitDelay ||= await sharesConcurrency()
     try {
       await this.#fetch(false)
     } catch (error) {

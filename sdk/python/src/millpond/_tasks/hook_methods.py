@@ -69,5 +69,5 @@ class HookMethods:
 
     def _listeners(self, event: str) -> list[Callable[[Any], Any]]:
         if event not in self._client.hooks.listeners:
-            raise invalid_field("event", event, "completed, retried or failed, or started")
+            raise invalid_field("event", event, "started, completed, retried or failed")
         return self._client.hooks.listeners[event]

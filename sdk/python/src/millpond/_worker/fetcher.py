@@ -38,8 +38,6 @@ class Fetcher:
         pool: Pool,
         watcher: Watcher,
         wake: Callable[[], None],
-        *,
-        asks_for_limit_delay: bool,
     ) -> None:
         self.sources: list[Source] = []
         self.fetched_count = 0
@@ -51,7 +49,6 @@ class Fetcher:
         self._pool = pool
         self._watcher = watcher
         self._wake = wake
-        self._fields = FETCH_FIELDS | ({"include_limit_delay": True} if asks_for_limit_delay else {})
         self._reserved = 0
         self._number = 0
         self._abandoned: list[int] = []
@@ -97,7 +94,9 @@ class Fetcher:
         return source.concurrency - self._leases.count_running(source.name)
 
     async def _fetch(self, source: Source, count: int, completed: list[Lease]) -> None:
-        body: Wire = source.filters | self._fields | {"max_jobs": count * source.batch_size, "grace": duration(GRACE)}
+        body: Wire = source.filters | FETCH_FIELDS | {"max_jobs": count * source.batch_size, "grace": duration(GRACE)}
+        if source.limit_delay_max:
+            body["include_limit_delay"] = True
         if completed:
             body["complete"] = [lease.entry for lease in completed]
         timeout = TRY_TIMEOUT
@@ -127,8 +126,8 @@ class Fetcher:
             self.has_fetched = True
             self.fetched_count += len(jobs)
             source.is_ready |= len(jobs) == body["max_jobs"]
-            delay = response.get("limit_delay")
-            source.admits_at = math.inf if delay is None else now() + parse_duration(delay)
+            delay = parse_duration(response["limit_delay"]) if "limit_delay" in response else math.inf
+            source.admits_at = now() + delay if delay <= source.limit_delay_max else math.inf
             source.least_timeout = min(_LATENCY_FACTOR * (now() - sent_at), _TIMEOUT_MAX)
             self._leases.finish(completed, response.get("completed_ids", []))
             leases = self._leases.add(jobs, sent_at)

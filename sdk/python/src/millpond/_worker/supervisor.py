@@ -33,6 +33,11 @@ from .zombies import reap_zombies
 _STOP_MARGIN = 2.0
 # How long a drain repeats requests that fail. A takeover by another server is much shorter.
 _DRAIN_OUTAGE_MAX = 60.0
+# The longest `limit_delay` that a drain without a time limit waits for. It covers another queue's turn at a free place,
+# and is well above the delay of a rate per second, which the server rounds up.
+_TURN_DELAY_MAX = 1.5
+# How long such a drain waits without progress. The turn of a worker that has gone lasts 5 s.
+_TURN_WAIT_MAX = 6.0
 
 
 class Supervisor:
@@ -58,20 +63,14 @@ class Supervisor:
         self._leases = Leases(self._link, self._wake)
         self._pool = Pool(settings, self._link, self._leases, relay, self._wake)
         self._watcher = Watcher(self._link, self._leases, settings.processes * settings.concurrency, self._wake)
-        self._fetcher = Fetcher(
-            self._declarations,
-            self._link,
-            self._leases,
-            self._pool,
-            self._watcher,
-            self._wake,
-            asks_for_limit_delay=settings.drain and settings.max_time is not None,
-        )
+        self._fetcher = Fetcher(self._declarations, self._link, self._leases, self._pool, self._watcher, self._wake)
         self._is_awake = False
         self._is_running = True
         self._interrupt_at: float | None = None
         self._give_up_at = math.inf
         self._drained_count = -1
+        self._idle_since = 0.0
+        self._rechecked_at = 0.0
         self._health = health
         self._stop_at = stop_at
         self._was_signalled = False
@@ -184,10 +183,19 @@ class Supervisor:
                 lease_length(queue["spec"]),
                 concurrency=plan["concurrency"].get(name),
                 batch_size=plan["batch_sizes"].get(name, 1),
+                limit_delay_max=(yield from self._limit_delay_max(queue["spec"].get("limit"))),
             )
             sources.append(source)
         yield from schedules.set_up(can_wait=not self._settings.drain)
         return sources
+
+    def _limit_delay_max(self, limit: str | None) -> Operation[float]:
+        """Returns `Source.limit_delay_max` for a queue with this named limit."""
+        if not self._settings.drain:
+            return 0
+        if self._settings.max_time is not None:
+            return math.inf
+        return _TURN_DELAY_MAX if limit and (yield from self._declarations.may_have_concurrency(limit)) else 0
 
     async def _renew_declarations(self) -> None:
         logged: list[str] = []
@@ -308,15 +316,20 @@ class Supervisor:
             or any(each.is_ready for each in fetcher.sources)
         ):
             return
-        if self._drained_count == fetcher.fetched_count:
+        if self._drained_count != fetcher.fetched_count:
+            self._idle_since = now()
+        else:
             admits_at = min(source.admits_at for source in fetcher.sources)
-            if admits_at >= self._stop_at:
+            # Only fetches that begin after the wait has passed may end it, however late earlier responses are.
+            has_waited = self._settings.max_time is None and self._rechecked_at >= self._idle_since + _TURN_WAIT_MAX
+            if admits_at >= self._stop_at or has_waited:
                 logger.info("no job can start now; any that wait for a time, a retry or a limit stay queued")
                 return self._stop_itself()
             if now() < admits_at:
                 return
         # The last tasks may have enqueued jobs, or released those of a flow.
         self._drained_count = fetcher.fetched_count
+        self._rechecked_at = now()
         for source in fetcher.sources:
             source.is_ready = True
 

@@ -40,8 +40,10 @@ class Source:
     is_fetching: bool = False
     retry_at: float = 0
     least_timeout: float = 0
+    limit_delay_max: float = 0
+    """The longest that a drain waits for a limit to admit one of its ready jobs. With 0, its fetches do not ask."""
     admits_at: float = math.inf
-    """In a drain with a time limit, when a rate limit may admit one of its ready jobs."""
+    """When a limit may admit one, if that is within `limit_delay_max`."""
     failed_fetches: Streak = field(default_factory=Streak)
 
 
