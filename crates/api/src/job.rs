@@ -63,6 +63,11 @@ const OPTIONS: &[Field] = &[
         Duration(0, CENTURY),
         "How long a finished job is kept; 0s keeps it. Default: 7 days.",
     ),
+    clearable(
+        "delete_failed_after",
+        Duration(0, CENTURY),
+        "Replaces `delete_after` for a failed or cancelled job; 0s keeps it. Null clears it.",
+    ),
     clearable("heartbeat", Duration(1, 14 * DAY), "The longest time between heartbeats. Null clears it."),
     clearable("dead_letter", QueueId, "The job queue that receives a copy of a failed job. Null clears it."),
     clearable(

@@ -346,6 +346,7 @@ const QUEUES = {
       retry_delay_max: ['10m', '600s'],
       heartbeat: ['45s'],
       delete_after: ['1d', '86400s'],
+      delete_failed_after: ['30d', '2592000s'],
       dead_letter: ['dead']
     }
     await c.submit(inputs, async () => {

@@ -31,8 +31,10 @@ export const LIMITS = {
   async 'clear-limit-hold'(c) {
     await outage(c, 'q', 'connection refused', { id: 'a' })
     for (const group_id of [undefined, 'a', 'b']) await c.api('limits/model:hold', { delay: '1h', group_id })
+    await c.api('limits/account', { concurrency: 20, group_concurrency: 1 }, {}, 'PUT')
     await c.press('limits', 'Clear hold', row('holds', 'Group a of model'))
     await shows(c.page, '3,000 of 9,000')
+    await shows(c.page, '0 of 20 active')
     await c.press('queues/q', 'Clear hold', row('holds', 'Limit model'))
     const limit = await c.api('limits/model')
     assert.deepEqual([limit.held_until, ids(limit.held_groups)], [undefined, ['b']])

@@ -41,7 +41,7 @@ pub use declaration::{
 };
 pub use fetch::rate::CountedStart;
 pub use fetch::rate::RateLimit;
-pub use fetch::rate::named::{LimitRow, LimitSettings, LimitView};
+pub use fetch::rate::named::{LimitChange, LimitRow, LimitSettings, LimitView};
 pub use fetch::rate::parking::aside::Aside;
 pub use flow::{FlowMember, FlowPlace, Members, OnParentFailure};
 pub use follow::replacement::JobIdentity;

@@ -19,7 +19,7 @@ use crate::job::worker::{Cancellation, Watch, WorkerCommand, WorkerId, WorkerOut
 use crate::job::{
     AddMembers, ChildPage, ChildQuery, Declare, Declared, Fetch, Find, FlowJob, FlowMember, FollowedJob,
     GroupCounts, JobAction, JobBatchView, JobCommand, JobId, JobNews, JobOutcome, JobQueueChange,
-    JobQueueView, JobStep, JobView, LimitSettings, LimitView, Members, NewBatch, NewCall, NewJob, NewRepair,
+    JobQueueView, JobStep, JobView, LimitChange, LimitView, Members, NewBatch, NewCall, NewJob, NewRepair,
     NewReport, NewSchedule, NewSignal, NewStep, OutputPage, Policy, Redrive, Redriven, Relation, Repaired,
     ScheduleRow, Search, Searched, SentJob, SettleJobs, Signalled, Span, StartTime, StepPage, StepStored,
     Supervise, TaskQuery, TaskView, UpdateJobs, WaitingJobs,
@@ -175,8 +175,8 @@ requests! { [Job]
         JobCommand::HoldLimitOf { queue, until }, JobOutcome::Queue(view) => *view;
     hold_limit(name: Box<str>, group: Option<Box<str>>, until: Option<StartTime>) -> LimitView =
         JobCommand::HoldLimit { limit: name, group, until }, JobOutcome::Limits(mut views) => views.pop()?;
-    put_limit(name: Box<str>, settings: LimitSettings) -> LimitView =
-        JobCommand::PutLimit(name, settings), JobOutcome::Limits(mut views) => views.pop()?;
+    put_limit(name: Box<str>, change: LimitChange) -> LimitView =
+        JobCommand::PutLimit(name, change), JobOutcome::Limits(mut views) => views.pop()?;
     get_limit(name: Box<str>) -> LimitView = JobCommand::GetLimit(name), JobOutcome::Limits(mut views) => views.pop()?;
     list_tasks(query: TaskQuery) -> Vec<TaskView> = JobCommand::ListTasks(query), JobOutcome::Tasks(views) => views;
     list_limits() -> Vec<LimitView> = JobCommand::ListLimits, JobOutcome::Limits(views) => views;

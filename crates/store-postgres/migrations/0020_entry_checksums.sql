@@ -1,5 +1,5 @@
--- Adds `declared_options`, `null_output` and `confirmed` to the functions. No table changes, but an earlier version cannot read
--- a job entry that has a checksum.
+-- Adds `declared_options`, `delete_failed_after`, `null_output` and `confirmed` to the functions, and the concurrency of limits
+-- to their view. No table changes, but an earlier version cannot read a job entry that has a checksum.
 
 -- Generated from sql/functions/now_millis.sql
 -- Rounds down, as the server does, so that the time of a send is never in the future.
@@ -18,7 +18,7 @@ declare
 begin
     settings := array['priority', 'retry_limit', 'retry_delay', 'retry_backoff', 'retry_delay_max', 'expire_in', 'retention',
         'delete_after', 'heartbeat', 'dead_letter', 'retry_factor_permille', 'on_complete', 'rerun_lost', null, null, null, null, null, null, null,
-        'on_failure', 'on_failure_task', 'cost'];
+        'on_failure', 'on_failure_task', 'cost', null, null, 'delete_failed_after'];
     if jsonb_typeof(names) <> 'array' or not names <@ to_jsonb(array_remove(settings, null)) then
         raise exception using errcode = '22023',
             message = format('option declared_options is %s: it has to be an array of the names of job options', left(names::text, 100));
@@ -37,8 +37,40 @@ language sql immutable as $$
     select array['dead_letter', 'debounce', 'delay', 'delete_after', 'expire_in', 'group', 'heartbeat', 'id', 'priority', 'retention',
                  'retry_backoff', 'retry_delay', 'retry_delay_max', 'retry_limit', 'singleton_key', 'start_at', 'throttle',
                  'on_complete', 'rerun_lost', 'retry_factor_permille', 'dedup_key', 'dedup_window', 'trace_context',
-                 'debounce_delay', 'debounce_delay_max', 'on_failure', 'on_failure_task', 'cost', 'declared_options']
+                 'debounce_delay', 'debounce_delay_max', 'on_failure', 'on_failure_task', 'cost', 'declared_options',
+                 'delete_failed_after']
 $$;
+-- End of generated text.
+
+-- Generated from sql/functions/job_options.sql
+-- The core's `JobOptions`. 3155760000 seconds are 100 years, and 1209600 are 14 days.
+create or replace function job_options(job jsonb) returns jsonb
+language plpgsql stable as $$
+declare
+    options pg_catalog.jsonb := '{}';
+    field pg_catalog.text;
+    value pg_catalog.jsonb;
+begin
+    for field in select jsonb_object_keys(job) loop
+        value := case
+            when field = 'retry_limit' then to_jsonb(option_integer(job, field, 0, 2147483647))
+            when field = 'retry_factor_permille' then to_jsonb(option_integer(job, field, 1000, 1000000))
+            when field = 'cost' then to_jsonb(option_integer(job, field, 0, 1000000000000))
+            when field in ('retry_backoff', 'rerun_lost') then to_jsonb(option_boolean(job, field))
+            when field in ('retry_delay', 'retry_delay_max', 'delete_after', 'delete_failed_after')
+                then to_jsonb(job_millis(job, field, 0, 3155760000))
+            when field = 'retention' then to_jsonb(job_millis(job, field, 1, 3155760000))
+            when field in ('expire_in', 'heartbeat') then to_jsonb(job_millis(job, field, 1, 1209600))
+            when field in ('dead_letter', 'on_complete', 'on_failure', 'on_failure_task')
+                then to_jsonb(job_text(job -> field, 'option ' || field, 255)) end;
+        -- For these, null clears the queue's setting.
+        if value is not null or field in ('cost', 'dead_letter', 'heartbeat', 'on_complete', 'on_failure', 'on_failure_task',
+                                          'delete_failed_after', 'retry_delay_max', 'retry_factor_permille') then
+            options := options || jsonb_build_object(field, value);
+        end if;
+    end loop;
+    return options;
+end $$;
 -- End of generated text.
 
 -- Generated from sql/functions/new_job.sql
@@ -428,7 +460,8 @@ cross join lateral (
            r.stored ->> 'task' as task, r.settings ->> 'on_failure' as on_failure, r.settings ->> 'on_failure_task' as on_failure_task,
            case when not r.stored ? 'source' then r.stored #>> '{caller,queue}' end as caller_queue,
            case when not r.stored ? 'source' then (r.stored #>> '{caller,id}')::uuid end as caller_id,
-           (r.settings ->> 'cost')::bigint as cost
+           (r.settings ->> 'cost')::bigint as cost,
+           duration((r.settings ->> 'delete_failed_after')::bigint) as delete_failed_after
     from (select t.* from delivery t
         where t.environment = q.environment and t.sequence = i.sequence offset 0) d
     cross join lateral (select t.stored, '{"retry_limit": 2, "retry_delay": 0, "retry_backoff": false, "expire_in": 900000, "retention": 1209600000, "delete_after": 604800000}'
@@ -470,7 +503,8 @@ select q.environment_name as environment, q.name as queue, queue_uid(q.uid) as u
        j.stored #>> '{settings,on_failure}' as on_failure, j.stored #>> '{settings,on_failure_task}' as on_failure_task,
        (j.stored #>> '{settings,cost}')::bigint as cost, j.stored ->> 'limit' as limit_name,
        (j.stored #>> '{circuit_breaker,failures}')::integer as circuit_breaker_failures,
-       duration((j.stored #>> '{circuit_breaker,max_open}')::bigint) as circuit_breaker_max_open
+       duration((j.stored #>> '{circuit_breaker,max_open}')::bigint) as circuit_breaker_max_open,
+       duration((j.stored #>> '{settings,delete_failed_after}')::bigint) as delete_failed_after
 from allowed_queues q
 cross join lateral (select record_json(r.value) -> 'job_queue' as stored from record r
     where r.environment = q.environment and r.key = 'job_queue/' || lpad(to_hex(q.number), 8, '0') offset 0) j
@@ -479,5 +513,21 @@ cross join lateral (select coalesce((select (r.value::jsonb #>> '{job,1,count}')
     where r.environment = q.environment and r.key = job_key(q.number, 'blocked', '')), 0) as blocked offset 0) b
 offset 0;
 comment on view job_queues is 'Job queues with their defaults and exact counts.';
+-- End of generated text.
+
+-- Generated from sql/views/limits.sql
+create or replace view limits with (security_barrier) as
+select e.name as environment, l.stored ->> 'name' as limit_name,
+       (l.stored #>> '{settings,max}')::bigint as max, duration((l.stored #>> '{settings,per}')::bigint) as per,
+       (l.stored #>> '{settings,per_group}')::boolean as per_group, (l.stored #>> '{settings,count_resumes}')::boolean as count_resumes,
+       at((l.stored ->> 'held_until')::bigint) as held_until,
+       (l.stored #>> '{settings,concurrency}')::integer as concurrency,
+       (l.stored #>> '{settings,group_concurrency}')::integer as group_concurrency
+from environment e
+cross join lateral (select record_json(r.value) -> 'limit' as stored from record r
+    where r.environment = e.number and r.key >= 'limit/' and r.key < 'limit0' offset 0) l
+where e.number = any (array(select allowed_environments(current_user))) and (l.stored ->> 'is_deleted')::boolean is not true
+offset 0;
+comment on view limits is 'Named limits on rate and concurrency, which job queues share.';
 -- End of generated text.
 end $$;

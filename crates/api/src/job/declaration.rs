@@ -14,6 +14,7 @@ pub const RESETTABLE: &[&str] = &[
     "expire_in",
     "retention",
     "delete_after",
+    "delete_failed_after",
     "heartbeat",
     "dead_letter",
     "retry_factor_permille",
@@ -43,6 +44,7 @@ const OF_JOBS: &[&str] = &[
     "expire_in",
     "retention",
     "delete_after",
+    "delete_failed_after",
     "heartbeat",
     "dead_letter",
     "retry_factor_permille",
@@ -78,6 +80,11 @@ const DECLARATION: Shape = Object(&[&[
         "handler",
         NAME,
         "The one of `tasks` that takes every job's payload as it is. It is listed under the queue's name.",
+    ),
+    optional(
+        "unlisted",
+        Boolean,
+        "Lists its `tasks` only for a request that names this queue, since they belong to others.",
     ),
     optional("keep_defaults", Boolean, "Keeps an existing queue from moving to the defaults of tasks."),
     optional(

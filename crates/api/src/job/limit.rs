@@ -15,29 +15,46 @@ pub(super) const COST: Field = clearable(
     "What each start uses of its queue's `limit`. Default: 1. Null clears it.",
 );
 
-const WINDOW: &[Field] = &[
-    required("per", Duration(1, 31 * DAY), "The length of the window."),
+const PER: Shape = Duration(1, 31 * DAY);
+const COUNT_RESUMES: Field = optional(
+    "count_resumes",
+    Boolean,
+    "Whether the limit applies to a job that resumes between its steps. Default: true.",
+);
+
+pub(super) const RATE_LIMIT: Shape = Object(&[&[
+    required("max", Integer(1, 1_000_000), "The most jobs that start in any window."),
+    required("per", PER, "The length of the window."),
+    COUNT_RESUMES,
+]]);
+
+const SETTINGS: &[Field] = &[
     optional(
-        "count_resumes",
-        Boolean,
-        "Whether the limit applies to a job that resumes between its steps. Default: true.",
+        "max",
+        WideInteger(1, COST_MAX),
+        "The highest total cost of the starts in any window. Only a limit with a concurrency can omit its rate.",
+    ),
+    optional("per_group", Boolean, "Gives each group its own window. Jobs without a group share one."),
+    optional("per", PER, "The length of the window. It is required with `max`."),
+    COUNT_RESUMES,
+    clearable(
+        "concurrency",
+        Integer(1, 1_000_000),
+        "The most active jobs in all its queues. Null clears it. Default: unchanged.",
+    ),
+    clearable(
+        "group_concurrency",
+        Integer(1, 1_000_000),
+        "The most active jobs of each group in all its queues. Null clears it. Default: unchanged.",
     ),
 ];
 
-pub(super) const RATE_LIMIT: Shape =
-    Object(&[&[required("max", Integer(1, 1_000_000), "The most jobs that start in any window.")], WINDOW]);
-
-const QUOTA: &[Field] = &[
-    required("max", WideInteger(1, COST_MAX), "The highest total cost of the starts in any window."),
-    optional("per_group", Boolean, "Gives each group its own window. Jobs without a group share one."),
-];
-
 /// Creates or replaces a named limit.
-pub const SET: Shape = Object(&[QUOTA, WINDOW]);
+pub const SET: Shape = Object(&[SETTINGS]);
 
 pub(super) const DECLARED: Field = optional(
     "limits",
-    List(&Object(&[&[required("name", QueueId, "The limit.")], QUOTA, WINDOW]), 0, LIMITS_MAX),
+    List(&Object(&[&[required("name", QueueId, "The limit.")], SETTINGS]), 0, LIMITS_MAX),
     "The named limits, each once. `mode` applies to them as it does to queues.",
 );
 

@@ -12,10 +12,11 @@ const IDS: Field = optional("ids", List(&Uuid, 1, JOBS_MAX), "Only these jobs.")
 const SEARCHED_STATES: &[&str] =
     &["created", "retry", "active", "completed", "cancelled", "failed", "ready", "deferred", "blocked"];
 
-const MATCHING: [Field; 14] = [
+const MATCHING: [Field; 15] = [
     optional("task", NAME, "Only jobs of this task."),
     optional("exclude_children", Boolean, "Leaves out the jobs that calls have sent."),
     optional("singleton_key", KEY, "Only jobs with this key."),
+    optional("dedup_key", KEY, "Only jobs that were sent with this deduplication key."),
     optional("group_id", NAME, "Only jobs of this group."),
     optional("flow_id", Uuid, "Only the jobs of this flow."),
     optional("batch_id", Uuid, "Only the members of this batch."),

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use super::value::{Span, Time};
 use crate::words::BreakerState;
 
-/// A rate limit that job queues share.
+/// A rate and a concurrency that job queues share.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Limit {
     /// Its name within its environment.
     pub name: String,
-    /// The highest total cost of the starts in any window.
+    /// The highest total cost of the starts in any window. Without a rate, it is 10^12 per second.
     pub max: u64,
     /// The length of the window.
     pub per: Span,
@@ -19,6 +19,15 @@ pub struct Limit {
     pub per_group: bool,
     /// Whether it applies to a job that resumes between its steps.
     pub count_resumes: bool,
+    /// The most active jobs in all its queues.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<u32>,
+    /// The same for each group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_concurrency: Option<u32>,
+    /// With either, its active jobs, including aborted ones whose handlers are still stopping.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub active: Option<u64>,
     /// The queues that use it.
     pub queues: Vec<String>,
     /// The total cost in its window, or with `per_group` in the fullest one.

@@ -23,6 +23,9 @@ pub struct JobSettings {
     pub retention: Span,
     /// How long a finished job is kept; `0s` keeps it.
     pub delete_after: Span,
+    /// The same for a failed or cancelled job, if that differs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delete_failed_after: Option<Span>,
     /// The longest time between heartbeats.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub heartbeat: Option<Span>,
@@ -97,6 +100,8 @@ pub struct JobTemplate {
     pub retention: Option<Span>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delete_after: Option<Span>,
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub delete_failed_after: Option<Option<Span>>,
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub heartbeat: Option<Option<Span>>,
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]

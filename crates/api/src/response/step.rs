@@ -151,7 +151,7 @@ pub struct JobSignalSent {
     pub id: Uuid,
 }
 
-/// The sleep, wait or retry delay of a suspended job that ends first.
+/// The step of a suspended job that ends first, or for a workflow the wait or call beside such a sleep.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct JobWait {
     /// `sleep`, `wait`, `call`, or `run` for a step that waits for its next try.
@@ -161,4 +161,7 @@ pub struct JobWait {
     /// When it ends. A wait without a timeout has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Time>,
+    /// The name of the sleep beside it, if that ends first. The job's `start_at` says when.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sleep: Option<String>,
 }

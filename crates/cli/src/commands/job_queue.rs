@@ -5,7 +5,7 @@ mod configure;
 mod declaration;
 mod groups;
 pub(super) mod hold;
-mod limits;
+pub(super) mod limits;
 
 use clap::{Args, Subcommand};
 use millpond_client::ErrorCode;

@@ -12,7 +12,8 @@ use anyhow::Context as _;
 use rustix::fs::{Mode, OFlags, open};
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, getpgrp, kill_process_group, test_kill_process_group, waitid,
+    Pid, Signal, WaitId, WaitIdOptions, getpgrp, kill_process, kill_process_group, test_kill_process_group,
+    waitid,
 };
 use tokio::process::Command;
 use tokio::signal::unix::{self, SignalKind};
@@ -93,7 +94,11 @@ pub(super) async fn run(words: &[OsString], mut signals: Signals) -> anyhow::Res
                 match (has_prompted(own), signals.count) {
                     (false, _) => {}
                     (true, 0) => notice(PROMPTED),
-                    (true, _) => send(own, Signal::KILL),
+                    // It would stop again. The rest of its group may be draining, and continues.
+                    (true, _) => {
+                        let _ = kill_process(own, Signal::KILL);
+                        let _ = kill_process_group(own, Signal::CONT);
+                    }
                 }
             }
         }

@@ -217,7 +217,7 @@ fn fill_in(word: &str) -> String {
     match word {
         "CMD" | "COMMAND" => "true".to_owned(),
         "COUNT/DURATION" => "1000/1s".to_owned(),
-        "DATA" | "N" => "100".to_owned(),
+        "COUNT" | "DATA" | "N" => "100".to_owned(),
         "DIR" => "$Q".to_owned(),
         "JOB" | "MESSAGE_ID" => "$ID".to_owned(),
         _ => word.replace("=N", "=100"),

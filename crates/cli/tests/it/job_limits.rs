@@ -50,6 +50,24 @@ fn queues_share_a_limit_by_cost_until_it_is_detached_and_deleted() {
 }
 
 #[test]
+fn the_rate_and_the_concurrency_of_a_limit_change_separately() {
+    let (_directory, server) = server(&[]);
+    for (arguments, summary) in [
+        ("--concurrency 20", "20 at a time"),
+        ("5/1h", "5/1h, 20 at a time"),
+        ("--group-concurrency 1", "5/1h, 20 at a time, 1 at a time per group"),
+        ("none --concurrency none", "1 at a time per group"),
+    ] {
+        let words: Vec<_> = ["limit", "set", "crm"].into_iter().chain(arguments.split(' ')).collect();
+        assert_eq!(server.run(&words).done().trim_end(), format!("set limit crm to {summary}"));
+    }
+    assert_eq!(server.json_one("limit-show", &["crm"])["active"], 0);
+    for (last, refusal) in [("--group-concurrency=none", "needs a rate,"), ("--per-group", "need a rate")] {
+        assert!(server.run(&["limit", "set", "crm", "none", last]).failed(2).contains(refusal));
+    }
+}
+
+#[test]
 fn a_new_rate_keeps_the_other_settings_of_a_limit() {
     let (_directory, server) = server(&[]);
     server.json_one("limit-set", &["crm", "5/1h", "--per-group", "--count-resumes=false"]);

@@ -37,6 +37,9 @@ pub struct JobOptions {
     /// How long a finished job is kept; 0 keeps it forever. Default: 7 days.
     #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
     pub delete_after: Option<Duration>,
+    /// Replaces `delete_after` for a failed or cancelled job. Default: none.
+    #[serde(with = "wire::clearable_duration", skip_serializing_if = "Option::is_none")]
+    pub delete_failed_after: Option<Option<Duration>>,
     /// The longest time between heartbeats. Range: 1 s to 14 days. Default: no heartbeats are required.
     #[serde(with = "wire::clearable_duration", skip_serializing_if = "Option::is_none")]
     pub heartbeat: Option<Option<Duration>>,

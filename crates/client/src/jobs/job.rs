@@ -95,6 +95,9 @@ pub struct JobSettings {
     /// How long a finished job is kept; 0 means forever.
     #[serde(with = "wire::some_duration")]
     pub delete_after: Duration,
+    /// The same for a failed or cancelled job, if that differs.
+    #[serde(default, with = "wire::duration", skip_serializing_if = "Option::is_none")]
+    pub delete_failed_after: Option<Duration>,
     /// The longest time between heartbeats.
     #[serde(default, with = "wire::duration", skip_serializing_if = "Option::is_none")]
     pub heartbeat: Option<Duration>,

@@ -1,4 +1,4 @@
-//! Named rate limits, which several job queues share.
+//! Named limits on the rate and concurrency of jobs, which several job queues share.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +12,8 @@ use crate::call::Call;
 use crate::error::Error;
 use crate::wire;
 
-/// The maximum total [cost](super::JobOptions::cost) of the jobs that start in a sliding window.
+/// The maximum total [cost](super::JobOptions::cost) of the jobs that start in a sliding window, and the
+/// maximum number that are active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LimitSettings {
@@ -25,16 +26,34 @@ pub struct LimitSettings {
     pub per_group: bool,
     /// Whether the limit applies to a job that resumes between its steps. Default: `true`.
     pub count_resumes: bool,
+    /// The maximum number of active jobs in all its queues. `None` keeps the stored one, and `Some(None)` clears it.
+    #[serde(default, deserialize_with = "wire::present", skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<Option<u32>>,
+    /// The same for each group. It does not apply to jobs without a group.
+    #[serde(default, deserialize_with = "wire::present", skip_serializing_if = "Option::is_none")]
+    pub group_concurrency: Option<Option<u32>>,
 }
 
 impl LimitSettings {
     /// Allows a total cost of `max` in any window of the length `per`.
     pub fn new(max: u64, per: Duration) -> Self {
-        Self { max, per, per_group: false, count_resumes: true }
+        Self { max, per, per_group: false, count_resumes: true, concurrency: None, group_concurrency: None }
+    }
+
+    /// Returns settings without a rate, to which you add a concurrency. The largest rate stands for none.
+    pub fn without_rate() -> Self {
+        Self::new(1_000_000_000_000, Duration::from_secs(1))
+    }
+
+    /// Returns whether it limits the rate.
+    pub fn has_rate(&self) -> bool {
+        let none = Self::without_rate();
+        let has_concurrency = self.concurrency.flatten().or(self.group_concurrency.flatten()).is_some();
+        !has_concurrency || (self.max, self.per) != (none.max, none.per)
     }
 }
 
-/// A named rate limit as returned by the server.
+/// A named limit as returned by the server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Limit {
@@ -43,6 +62,9 @@ pub struct Limit {
     /// Its maximum and window.
     #[serde(flatten)]
     pub settings: LimitSettings,
+    /// The number of its active jobs, if it has a concurrency.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub active: Option<u64>,
     /// The IDs of the queues that use it.
     pub queues: Vec<String>,
     /// The total cost in the current window. Per group, that of the fullest.

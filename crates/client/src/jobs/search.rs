@@ -41,6 +41,9 @@ pub struct JobQuery {
     /// Only jobs with this key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub singleton_key: Option<String>,
+    /// Only jobs that were sent with this deduplication key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dedup_key: Option<String>,
     /// Only jobs of this group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group_id: Option<String>,

@@ -132,6 +132,9 @@ pub struct JobWait {
     /// When it ends. A wait without a timeout has none.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub deadline: Option<SystemTime>,
+    /// The name of a workflow's sleep beside it, if that ends first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sleep: Option<String>,
 }
 
 /// A signal to send.

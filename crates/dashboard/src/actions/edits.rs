@@ -90,6 +90,12 @@ pub(super) const ACTIONS: &[Action] = &[
                 .of(Kind::Duration),
             duration("retention", "Retention", "How long a job may wait."),
             duration("delete_after", "Keep finished jobs for", "0s keeps them until they are deleted."),
+            Field::input(
+                "delete_failed_after",
+                "Keep failed jobs for",
+                "Cancelled ones too. Default: as finished jobs.",
+            )
+            .of(Kind::Duration),
             Field::input("dead_letter", "Dead-letter queue", "An existing job queue."),
         ],
         ..SETTINGS

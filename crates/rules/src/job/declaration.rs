@@ -70,6 +70,9 @@ pub struct DeclaredTask {
     /// Whether it was last declared as its queue's handler, which no payload names.
     #[serde(skip_serializing_if = "is_default")]
     is_handler: bool,
+    /// Whether it was last declared as a copy of another queue's task.
+    #[serde(skip_serializing_if = "is_default")]
+    is_unlisted: bool,
     /// What its stored jobs inherit in place of options that it no longer declares. These are newer than the queue's.
     #[serde(skip_serializing_if = "is_default")]
     revisions: Revisions,

@@ -91,6 +91,8 @@ pub const RATE_WINDOW_MAX: Span = Span::seconds(31 * DAY);
 pub const HOLD_MAX: Span = Span::seconds(14 * DAY);
 /// The most held groups that a queue or a limit shows.
 pub const HELD_GROUPS_SHOWN: usize = 100;
+/// The highest concurrency of a named limit.
+pub const CONCURRENCY_MAX: u32 = 1_000_000;
 /// The highest cost of a job, and the highest maximum of a named limit.
 pub const COST_MAX: u64 = 1_000_000_000_000;
 /// The most named limits in an environment.

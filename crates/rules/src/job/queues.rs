@@ -102,7 +102,7 @@ impl Core {
         };
         self.add_queue(self.new_queue_row(Role::Queue, name, spec, "{}", stamp));
         self.batch.records.insert(RecordKey::JobQueue(row.queue));
-        self.jobs.queues.insert(row.queue, Arc::new(row));
+        self.jobs.set_queue(row.queue, Some(Arc::new(row)));
     }
 
     pub(super) fn changed(
@@ -217,6 +217,8 @@ impl Core {
         if !row.breakers.are_closed() {
             self.tasks.add(Task::Breakers(row.queue));
         }
+        // A declaration prepares all its rows first, and storing an earlier one can have set this.
+        row.is_unparking |= self.jobs.queues.get(&row.queue).is_some_and(|old| old.is_unparking);
         let row = Arc::new(row);
         let has_new_limit = self.jobs.queues.get(&row.queue).is_some_and(|old| old.limit != row.limit);
         if has_new_limit || row.hold_after(self.environment.stamp).is_some() {
@@ -230,7 +232,9 @@ impl Core {
         }
         self.recheck_fetches(row.queue);
         self.batch.records.insert(RecordKey::JobQueue(row.queue));
-        self.jobs.queues.insert(row.queue, Arc::clone(&row));
+        if let Some(old) = self.jobs.set_queue(row.queue, Some(Arc::clone(&row))).filter(|_| has_new_limit) {
+            self.offer_places_of(&old);
+        }
         row
     }
 

@@ -76,6 +76,8 @@ pub struct Search {
     pub ids: Vec<JobId>,
     /// Only jobs with this singleton key.
     pub key: Option<Box<str>>,
+    /// Only jobs that were sent with this deduplication key.
+    pub dedup_key: Option<Box<str>>,
     /// Only jobs of this group.
     pub group: Option<Box<str>>,
     /// Only the jobs of this flow.
@@ -117,6 +119,7 @@ impl Default for Search {
             queue,
             ids,
             key,
+            dedup_key: None,
             group: None,
             flow: None,
             batch: None,
@@ -172,6 +175,10 @@ impl Search {
             && !(self.excludes_children && job.row.called_by().is_some())
             && (self.states.is_empty() || self.states.iter().any(|wanted| wanted.matches(job)))
             && self.allows_wait(job.row.suspension(&job.delivery).map(|suspension| suspension.kind))
+            && self
+                .dedup_key
+                .as_ref()
+                .is_none_or(|key| job.row.dedup.as_ref().is_some_and(|own| own.key == *key))
             && (self.key.is_none() || self.key == job.row.key)
             && self
                 .group

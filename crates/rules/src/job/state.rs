@@ -42,6 +42,8 @@ pub(crate) struct Jobs {
     pub(crate) declarers: Declarers,
     pub(crate) standing: Standing,
     pub(crate) limits: BTreeMap<Box<str>, Arc<LimitRow>>,
+    /// The queues that use each limit.
+    limit_users: BTreeMap<Box<str>, BTreeSet<QueueNumber>>,
     pub(crate) limit_declarers: BTreeMap<Box<str>, LimitDeclarers>,
     pub(crate) turns: Turns,
     pub(crate) holders: Holders,
@@ -96,6 +98,33 @@ pub(crate) struct Jobs {
 impl Jobs {
     pub(crate) fn is_job_queue(&self, queue: QueueNumber) -> bool {
         self.queues.contains_key(&queue)
+    }
+
+    /// Replaces or removes a job queue in memory, and returns its old row.
+    pub(crate) fn set_queue(
+        &mut self,
+        queue: QueueNumber,
+        row: Option<Arc<JobQueueRow>>,
+    ) -> Option<Arc<JobQueueRow>> {
+        let old = self.queues.remove(&queue);
+        if let Some(limit) = old.as_ref().and_then(|old| old.limit.as_ref())
+            && let Some(users) = self.limit_users.get_mut(limit)
+        {
+            users.remove(&queue);
+            if users.is_empty() {
+                self.limit_users.remove(limit);
+            }
+        }
+        if let Some(limit) = row.as_ref().and_then(|row| row.limit.clone()) {
+            self.limit_users.entry(limit).or_default().insert(queue);
+        }
+        self.queues.extend(row.map(|row| (queue, row)));
+        old
+    }
+
+    /// Iterates over the queues that use a limit.
+    pub(crate) fn users_of(&self, limit: &str) -> impl Iterator<Item = QueueNumber> + use<'_> {
+        self.limit_users.get(limit).into_iter().flatten().copied()
     }
 
     pub(crate) fn fetches_on(&self, queue: QueueNumber) -> impl Iterator<Item = (WaiterId, Timestamp)> {
@@ -249,8 +278,10 @@ impl Core {
 
     /// Removes a deleted queue's job settings and schedules, and starts deleting its entries.
     pub(crate) fn forget_jobs_of(&mut self, queue: QueueNumber, name: &str) {
-        let was_job_queue = self.jobs.queues.remove(&queue).is_some();
-        if was_job_queue {
+        let old = self.jobs.set_queue(queue, None);
+        let was_job_queue = old.is_some();
+        if let Some(old) = old {
+            self.offer_places_of(&old);
             self.batch.records.insert(RecordKey::JobQueue(queue));
             let own = self.jobs.schedules.range(ScheduleRow::id_of(name, "")..);
             let own: Vec<_> =

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use self::charge::{Charge, ENTRY_BYTES, check_reservation};
 use self::range_cache::{RangeCache, RangeKey};
 use super::damage::DamagedJournals;
-use super::fetch::rate::named::LimitNumber;
 use super::fetch::rate::named::turns::Turn;
+use super::fetch::rate::named::{FreedGroups, LimitNumber};
 use super::settle::dead_letters::Arrivals;
 use crate::apply::{RuleResult, Stop};
 use crate::change::{Claim, LeaseKey, RowKey};
@@ -146,8 +146,12 @@ pub(crate) enum Tally {
     Finished(Box<DeliveryRow>, Timestamp),
     /// Clean-up has deleted this failed job, which blocked this FIFO key.
     KeyFreed(Box<str>, JobId),
+    /// A named limit has entries for its task.
+    LimitHasWork(LimitNumber),
     /// A start counts towards a named limit until this time.
     LimitUsedUntil(LimitNumber, Timestamp),
+    /// A job of this group has stopped being active under a limit with a concurrency.
+    PlaceFreed(LimitNumber, Box<str>),
     /// A SQL transaction holds this lease past its deadline.
     Prolonged(LeaseKey, Timestamp),
     /// A run has ended, and its job is queued again. Contains the leased delivery and the job's start time.
@@ -187,6 +191,8 @@ pub(crate) struct Writes {
     pub(super) remnants: RemnantChanges,
     /// The FIFO keys that a failed job has stopped blocking, each with the time that its last job is to store.
     pub(super) unblocked: BTreeMap<(QueueNumber, Box<str>), Timestamp>,
+    /// The groups that have gained a place.
+    pub(super) freed_groups: FreedGroups,
     /// When the first of the new chores is due.
     pub(super) chore_at: Option<Timestamp>,
     /// The limit whose holds have changed.

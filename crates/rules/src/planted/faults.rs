@@ -197,6 +197,12 @@ pub enum PlantedFault {
     RateWindowForgotten,
     /// A start adds 1 to its named limit, whatever its cost.
     CostCountedAsOne,
+    /// A fetch does not count the jobs that it has itself started towards its limit's concurrency.
+    FetchForgetsItsPlaces,
+    /// The end of an attempt does not bring back the jobs that wait for its group's place.
+    FreedPlaceKeepsParked,
+    /// A limit's `group_concurrency` counts only the jobs of one queue.
+    GroupConcurrencyPerQueue,
     /// The jobs of a held group start.
     GroupHoldIgnored,
     /// A job takes the room that another has claimed.
@@ -357,8 +363,11 @@ impl PlantedFault {
     ];
 
     /// The faults that appear only in the simulation of named limits. They are not in [`Self::ALL`].
-    pub const LIMITS: [Self; 6] = [
+    pub const LIMITS: [Self; 9] = [
         Self::CostCountedAsOne,
+        Self::FetchForgetsItsPlaces,
+        Self::FreedPlaceKeepsParked,
+        Self::GroupConcurrencyPerQueue,
         Self::GroupHoldIgnored,
         Self::LimitClaimIgnored,
         Self::LimitClaimOutlivesWorker,

@@ -58,7 +58,7 @@ impl Core {
                     if let Some(queue) = self.queues.get_mut(&row.queue) {
                         queue.polled_at = None;
                     }
-                    self.jobs.queues.insert(row.queue, row);
+                    self.jobs.set_queue(row.queue, Some(row));
                 }
                 Record::Limit(row) => {
                     self.tasks.add(Task::Limit(row.number));

@@ -22,7 +22,7 @@ impl Environment {
     /// Logs the FIFO keys whose failed jobs clean-up has deleted since the last call.
     pub(crate) fn log_freed_keys(&mut self, environment: &str) {
         for (queue, key, job) in self.core.take_freed_keys() {
-            tracing::warn!(target: LOG_TARGET, %environment, %queue, %key, %job, "delete_after removed a failed job, so later jobs of its FIFO key run");
+            tracing::warn!(target: LOG_TARGET, %environment, %queue, %key, %job, "delete_failed_after or delete_after removed a failed job, so later jobs of its FIFO key run");
         }
     }
 

@@ -34,17 +34,21 @@ impl Limits {
     }
 
     pub(super) fn write(&self, text: &mut Text) {
-        self.write_family(text, &names::LIMIT_MAX, |view| view.row.settings.max);
-        self.write_family(text, &names::LIMIT_USED, |view| view.used);
-        self.write_family(text, &names::LIMIT_HELD, |view| view.held_until.is_some().into());
-        self.write_family(text, &names::LIMIT_HELD_GROUPS, |view| view.row.held_groups);
+        self.write_family(text, &names::LIMIT_MAX, |view| Some(view.row.settings.max));
+        self.write_family(text, &names::LIMIT_USED, |view| Some(view.used));
+        self.write_family(text, &names::LIMIT_ACTIVE, |view| Some(view.active));
+        self.write_family(text, &names::LIMIT_CONCURRENCY, |view| {
+            view.row.settings.concurrency.map(u64::from)
+        });
+        self.write_family(text, &names::LIMIT_HELD, |view| Some(view.held_until.is_some().into()));
+        self.write_family(text, &names::LIMIT_HELD_GROUPS, |view| Some(view.row.held_groups));
     }
 
-    fn write_family(&self, text: &mut Text, family: &Family, value: fn(&LimitView) -> u64) {
+    fn write_family(&self, text: &mut Text, family: &Family, value: fn(&LimitView) -> Option<u64>) {
         text.begin(family);
         for (environment, views) in &self.environments {
-            for view in views {
-                text.sample(family, &[("environment", environment), ("limit", &view.row.name)], value(view));
+            for (view, value) in views.iter().filter_map(|view| Some((view, value(view)?))) {
+                text.sample(family, &[("environment", environment), ("limit", &view.row.name)], value);
             }
         }
     }

@@ -26,6 +26,7 @@ mod flows;
 mod follow;
 mod full_disk;
 mod holds;
+mod limit_concurrency;
 mod limit_delay;
 mod named_limits;
 mod on_failure;

@@ -6,7 +6,7 @@ declare
 begin
     settings := array['priority', 'retry_limit', 'retry_delay', 'retry_backoff', 'retry_delay_max', 'expire_in', 'retention',
         'delete_after', 'heartbeat', 'dead_letter', 'retry_factor_permille', 'on_complete', 'rerun_lost', null, null, null, null, null, null, null,
-        'on_failure', 'on_failure_task', 'cost'];
+        'on_failure', 'on_failure_task', 'cost', null, null, 'delete_failed_after'];
     if jsonb_typeof(names) <> 'array' or not names <@ to_jsonb(array_remove(settings, null)) then
         raise exception using errcode = '22023',
             message = format('option declared_options is %s: it has to be an array of the names of job options', left(names::text, 100));

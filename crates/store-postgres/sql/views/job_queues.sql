@@ -29,7 +29,8 @@ select q.environment_name as environment, q.name as queue, queue_uid(q.uid) as u
        j.stored #>> '{settings,on_failure}' as on_failure, j.stored #>> '{settings,on_failure_task}' as on_failure_task,
        (j.stored #>> '{settings,cost}')::bigint as cost, j.stored ->> 'limit' as limit_name,
        (j.stored #>> '{circuit_breaker,failures}')::integer as circuit_breaker_failures,
-       duration((j.stored #>> '{circuit_breaker,max_open}')::bigint) as circuit_breaker_max_open
+       duration((j.stored #>> '{circuit_breaker,max_open}')::bigint) as circuit_breaker_max_open,
+       duration((j.stored #>> '{settings,delete_failed_after}')::bigint) as delete_failed_after
 from allowed_queues q
 cross join lateral (select record_json(r.value) -> 'job_queue' as stored from record r
     where r.environment = q.environment and r.key = 'job_queue/' || lpad(to_hex(q.number), 8, '0') offset 0) j

@@ -57,7 +57,8 @@ cross join lateral (
            r.stored ->> 'task' as task, r.settings ->> 'on_failure' as on_failure, r.settings ->> 'on_failure_task' as on_failure_task,
            case when not r.stored ? 'source' then r.stored #>> '{caller,queue}' end as caller_queue,
            case when not r.stored ? 'source' then (r.stored #>> '{caller,id}')::uuid end as caller_id,
-           (r.settings ->> 'cost')::bigint as cost
+           (r.settings ->> 'cost')::bigint as cost,
+           duration((r.settings ->> 'delete_failed_after')::bigint) as delete_failed_after
     from (select t.* from delivery t
         where t.environment = q.environment and t.sequence = i.sequence offset 0) d
     cross join lateral (select t.stored, '{"retry_limit": 2, "retry_delay": 0, "retry_backoff": false, "expire_in": 900000, "retention": 1209600000, "delete_after": 604800000}'

@@ -81,6 +81,7 @@ export interface components {
             dedup_key?: string;
             dedup_until?: string;
             delete_after: string;
+            delete_failed_after?: string;
             departure_time?: string;
             error?: string;
             expire_in: string;
@@ -178,11 +179,12 @@ export interface components {
                     debounce?: boolean | null;
                     debounce_delay?: string | null;
                     debounce_delay_max?: string | null;
-                    declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
+                    declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "delete_failed_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
                     dedup_key?: string | null;
                     dedup_window?: string | null;
                     delay?: string | null;
                     delete_after?: string | null;
+                    delete_failed_after?: string | null;
                     expire_in?: string | null;
                     group?: {
                         id: string;
@@ -363,6 +365,7 @@ export interface components {
             created_after?: string | null;
             created_before?: string | null;
             data?: unknown;
+            dedup_key?: string | null;
             exclude_children?: boolean | null;
             finished_after?: string | null;
             finished_before?: string | null;
@@ -387,11 +390,12 @@ export interface components {
                 debounce?: boolean | null;
                 debounce_delay?: string | null;
                 debounce_delay_max?: string | null;
-                declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
+                declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "delete_failed_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
                 dedup_key?: string | null;
                 dedup_window?: string | null;
                 delay?: string | null;
                 delete_after?: string | null;
+                delete_failed_after?: string | null;
                 depends_on?: string[] | null;
                 expire_in?: string | null;
                 group?: {
@@ -456,6 +460,7 @@ export interface components {
             cost?: number | null;
             dead_letter?: string | null;
             delete_after?: string | null;
+            delete_failed_after?: string | null;
             expire_in?: string | null;
             fair?: boolean | null;
             group_rate_limit?: {
@@ -499,6 +504,7 @@ export interface components {
             cost?: number;
             dead_letter?: string;
             delete_after: string;
+            delete_failed_after?: string;
             expire_in: string;
             fair?: boolean;
             group_rate_limit?: components["schemas"]["JobRateLimit"];
@@ -557,6 +563,7 @@ export interface components {
             cost?: number | null;
             dead_letter?: string | null;
             delete_after?: string | null;
+            delete_failed_after?: string | null;
             expire_in?: string | null;
             fair?: boolean | null;
             group_rate_limit?: {
@@ -575,7 +582,7 @@ export interface components {
                 per: string;
             } | null;
             rerun_lost?: boolean | null;
-            reset?: ("retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost" | "policy" | "fair" | "tier_weights" | "concurrency_max" | "rate_limit" | "group_rate_limit" | "limit" | "circuit_breaker" | "warning_size")[] | null;
+            reset?: ("retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "delete_failed_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost" | "policy" | "fair" | "tier_weights" | "concurrency_max" | "rate_limit" | "group_rate_limit" | "limit" | "circuit_breaker" | "warning_size")[] | null;
             retention?: string | null;
             retry_backoff?: boolean | null;
             retry_delay?: string | null;
@@ -623,11 +630,12 @@ export interface components {
                 debounce?: boolean | null;
                 debounce_delay?: string | null;
                 debounce_delay_max?: string | null;
-                declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
+                declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "delete_failed_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
                 dedup_key?: string | null;
                 dedup_window?: string | null;
                 delay?: string | null;
                 delete_after?: string | null;
+                delete_failed_after?: string | null;
                 expire_in?: string | null;
                 group?: {
                     id: string;
@@ -680,11 +688,12 @@ export interface components {
                 debounce?: boolean | null;
                 debounce_delay?: string | null;
                 debounce_delay_max?: string | null;
-                declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
+                declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "delete_failed_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
                 dedup_key?: string | null;
                 dedup_window?: string | null;
                 delay?: string | null;
                 delete_after?: string | null;
+                delete_failed_after?: string | null;
                 expire_in?: string | null;
                 group?: {
                     id: string;
@@ -725,11 +734,12 @@ export interface components {
                 debounce?: boolean | null;
                 debounce_delay?: string | null;
                 debounce_delay_max?: string | null;
-                declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
+                declared_options?: ("priority" | "retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "delete_failed_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "cost")[] | null;
                 dedup_key?: string | null;
                 dedup_window?: string | null;
                 delay?: string | null;
                 delete_after?: string | null;
+                delete_failed_after?: string | null;
                 expire_in?: string | null;
                 group?: {
                     id: string;
@@ -828,6 +838,7 @@ export interface components {
                 dead_letter?: string | null;
                 delay?: string | null;
                 delete_after?: string | null;
+                delete_failed_after?: string | null;
                 expire_in?: string | null;
                 group?: {
                     id: string;
@@ -859,6 +870,7 @@ export interface components {
             deadline?: string;
             kind: components["schemas"]["StepKind"];
             name: string;
+            sleep?: string;
         };
         JobWorkflow: {
             name: string;

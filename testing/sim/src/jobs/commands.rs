@@ -18,7 +18,7 @@ pub(super) const EVENTS: [&str; 2] = ["a", "b"];
 /// Some keys are prefixes of others, and some sort around the separators in entry keys.
 const KEYS: [&str; 4] = ["k", "k\u{2}", "k/é", "\u{10fffe}"];
 /// The second is what the first becomes in an entry's key.
-const DEDUP_KEYS: [&str; 3] = ["d\u{1}", "d%1;", "d"];
+pub(super) const DEDUP_KEYS: [&str; 3] = ["d\u{1}", "d%1;", "d"];
 /// Only the second group has jobs with a tier.
 pub(super) const GROUPS: [&str; 3] = ["g", "g/", "h"];
 pub(super) const TIER: &str = "gold";
@@ -96,6 +96,7 @@ impl Workload {
         options.retention = self.maybe(permille, |own| own.span(400));
         options.delete_after =
             self.maybe(permille, |own| own.maybe(900, |own| own.span(90)).unwrap_or_default());
+        options.delete_failed_after = self.maybe(permille / 2, |own| own.maybe(800, |own| own.span(90)));
         options.heartbeat = self.maybe(permille / 2, |own| own.maybe(700, |own| own.span(20)));
         options.dead_letter = self.maybe(permille / 2, |own| own.maybe(900, Self::queue));
         options

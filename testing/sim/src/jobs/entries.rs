@@ -61,7 +61,7 @@ fn aside(job: &Job) -> Option<String> {
     match job.aside()? {
         Aside::Cost(cost) => Some(format!("aside/cost/{cost:016x}/")),
         Aside::Hold => Some(format!("aside/group/hold/{}\u{1}", job.group()?)),
-        Aside::Room => Some(format!("aside/group/room/{}\u{1}", job.group()?)),
+        Aside::Place | Aside::Room => Some(format!("aside/group/room/{}\u{1}", job.group()?)),
         Aside::Ungrouped => None,
     }
 }

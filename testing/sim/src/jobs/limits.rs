@@ -1,10 +1,11 @@
 //! A simulation of queues that share named limits, and whose jobs call an API that has outages.
 //!
 //! Workers fetch concurrently. One client makes all other requests in turn, so a commit holds at most one of those.
-//! Each commit is checked against the models in `windows.rs`, `holds.rs` and `breakers.rs`. Periods with faults alternate
-//! with calm ones, in which `progress.rs` checks that jobs start.
+//! Each commit is checked against the models in `windows.rs`, `concurrency.rs`, `holds.rs` and `breakers.rs`. Periods
+//! with faults alternate with calm ones, in which `progress.rs` checks that jobs start.
 
 mod breakers;
+mod concurrency;
 mod handlers;
 mod holds;
 mod operators;
@@ -92,6 +93,8 @@ pub(crate) struct World {
     is_calm: bool,
     /// The factor of all costs and maximums.
     unit: u64,
+    /// Whether the limits of this run can have a concurrency.
+    has_concurrency: bool,
     /// The groups for which the API is down.
     outage: &'static [Option<&'static str>],
     workers: Vec<workers::Process>,
@@ -102,8 +105,10 @@ pub(crate) struct World {
 
 impl Simulation for World {
     fn new(mut driver: Driver) -> Self {
-        let mut random = Random::new(driver.streams.workload.bits(), "limits");
+        let seed = driver.streams.workload.bits();
+        let mut random = Random::new(seed, "limits");
         Self {
+            has_concurrency: Random::new(seed, "concurrency").chance(500),
             unit: random.one_of(&[1, 1, 100_000_000_000]),
             workers: workers::draw(&mut random),
             driver,
@@ -152,6 +157,7 @@ impl Simulation for World {
         let after = Stored::read(self.driver.dump()?)?;
         let commit = Commit { before: &self.stored, after: &after, request: self.command.as_ref() };
         self.windows.check_commit(&commit, &mut self.driver)?;
+        concurrency::check_commit(&commit, &mut self.driver)?;
         self.holds.check_commit(&commit)?;
         self.breakers.check_commit(&commit, &mut self.driver)?;
         entries::check(&after)?;

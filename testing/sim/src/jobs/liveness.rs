@@ -133,7 +133,12 @@ impl World {
         };
         let mut jobs =
             self.stored.jobs.values().filter(|job| is_checked(job) && !self.stored.keeps_member(job));
-        let kept = jobs.find(|job| job.row.settings.delete_after != Span::ZERO && !is_needed(job));
+        let is_deleted_later = |job: &Job| {
+            let settings = &job.row.settings;
+            let if_failed = settings.delete_failed_after.filter(|_| job.state() != JobState::Completed);
+            if_failed.unwrap_or(settings.delete_after) != Span::ZERO
+        };
+        let kept = jobs.find(|job| is_deleted_later(job) && !is_needed(job));
         demand!(kept.is_none(), "a job outlives its retention: {kept:?}");
         Ok(())
     }

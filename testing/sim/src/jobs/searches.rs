@@ -6,6 +6,7 @@ use millpond_rules::job::{BatchPlace, JobId, JobOrder, JobRow, JobState, Search,
 use millpond_rules::queue::{DeliveryRow, DeliveryState};
 use millpond_rules::time::Timestamp;
 
+use super::commands::DEDUP_KEYS;
 use super::stored::{Job, Stored};
 use super::workload::Workload;
 use crate::auditor::{Verdict, demand};
@@ -29,6 +30,7 @@ impl Workload {
             group: self.maybe(150, |own| own.group().id),
             flow: self.maybe(150, |own| own.random.pick(&flows).copied()).flatten(),
             batch: None,
+            dedup_key: self.maybe(150, |own| own.one_of(&DEDUP_KEYS).into()),
             task: None,
             excludes_children: false,
             states: self
@@ -59,6 +61,7 @@ fn matches(search: &Search, queue: &str, row: &JobRow, delivery: &DeliveryRow) -
     search.queue.as_deref().is_none_or(|own| own == queue)
         && (search.ids.is_empty() || search.ids.contains(&row.id))
         && (search.key.is_none() || search.key == row.key)
+        && (search.dedup_key.is_none() || search.dedup_key.as_ref() == row.dedup.as_ref().map(|own| &own.key))
         && (search.group.is_none() || search.group.as_ref() == row.group.as_ref().map(|group| &group.id))
         && (search.flow.is_none() || search.flow == row.flow.as_ref().map(|flow| flow.id))
         && (search.batch.is_none() || search.batch.map(BatchPlace::Member) == row.batch_place())

@@ -4,7 +4,7 @@ use millpond_sim::run_limits;
 
 use crate::driven::{assert_cases_pass, assert_replays, assert_seeds_pass};
 
-const SEEDS_BY_DEFAULT: u64 = 12;
+const SEEDS_BY_DEFAULT: u64 = 16;
 
 const EVENTS: &[&str] = &[
     "batches",
@@ -13,10 +13,13 @@ const EVENTS: &[&str] = &[
     "calls",
     "changed maximums",
     "closed breakers",
+    "concurrencies below the active jobs",
     "counted failures",
     "crashes",
     "expired breakers",
     "free resumes",
+    "full groups",
+    "full limits",
     "full windows",
     "full windows of groups",
     "probes",
@@ -29,6 +32,7 @@ const EVENTS: &[&str] = &[
     "waits for a higher maximum",
     "waits for a hold",
     "waits for a key",
+    "waits for a place",
     "waits for a worker",
 ];
 

@@ -37,6 +37,10 @@ pub(crate) struct List {
     #[arg(long, value_name = "TASK", value_parser = value::not_blank)]
     task: Option<String>,
 
+    /// Only jobs that were sent with this deduplication key
+    #[arg(long, value_name = "KEY", value_parser = value::not_blank)]
+    dedup_key: Option<String>,
+
     /// Leave out the jobs that calls have sent
     #[arg(long)]
     hide_children: bool,
@@ -176,6 +180,7 @@ impl List {
         let mut query = JobQuery::default();
         query.singleton_key = self.singleton_key.clone();
         query.task = self.task.clone();
+        query.dedup_key = self.dedup_key.clone();
         query.exclude_children = self.hide_children;
         query.data = self.contains.clone();
         query.batch_id = self.batch.clone();

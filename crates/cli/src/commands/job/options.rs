@@ -11,10 +11,11 @@ use serde_json::value::RawValue;
 use crate::value;
 
 /// The fields that `--set` accepts.
-pub(crate) const FIELDS: [&str; 15] = [
+pub(crate) const FIELDS: [&str; 16] = [
     "cost",
     "dead_letter",
     "delete_after",
+    "delete_failed_after",
     "expire_in",
     "heartbeat",
     "on_complete",
@@ -28,7 +29,7 @@ pub(crate) const FIELDS: [&str; 15] = [
     "retry_factor_permille",
     "retry_limit",
 ];
-const CLEARABLE: [&str; 8] = [
+const CLEARABLE: [&str; 9] = [
     "retry_factor_permille",
     "retry_delay_max",
     "heartbeat",
@@ -37,6 +38,7 @@ const CLEARABLE: [&str; 8] = [
     "on_failure",
     "on_failure_task",
     "cost",
+    "delete_failed_after",
 ];
 /// Settings of a job queue that have flags of their own.
 pub(crate) const QUEUE_FLAGS: [&str; 2] = ["circuit_breaker", "limit"];
@@ -52,8 +54,8 @@ where
 #[derive(Debug, Default, Args)]
 pub(crate) struct Options {
     /// Set an option: retry_limit, retry_delay, retry_backoff, retry_factor_permille, retry_delay_max, expire_in,
-    /// retention, delete_after, heartbeat, rerun_lost, dead_letter, on_complete, on_failure, on_failure_task or cost;
-    /// can be repeated
+    /// retention, delete_after, delete_failed_after, heartbeat, rerun_lost, dead_letter, on_complete, on_failure,
+    /// on_failure_task or cost; can be repeated
     #[arg(long, value_name = "FIELD=VALUE", value_parser = assignment)]
     set: Vec<(String, String)>,
 
@@ -84,6 +86,7 @@ impl Options {
         let is_unset = |name: &str| self.unset.iter().any(|field| field == name);
         options.retry_delay_max = is_unset("retry_delay_max").then_some(None);
         options.cost = is_unset("cost").then_some(None);
+        options.delete_failed_after = is_unset("delete_failed_after").then_some(None);
         options.heartbeat = is_unset("heartbeat").then_some(None);
         options.dead_letter = is_unset("dead_letter").then_some(None);
         options.on_complete = is_unset("on_complete").then_some(None);
@@ -114,6 +117,7 @@ fn set(options: &mut JobOptions, field: &str, text: &str) -> Result<(), String> 
         "cost" => options.cost = Some(Some(text.parse().map_err(|_| expected("0 to 1000000000000"))?)),
         "dead_letter" => options.dead_letter = Some(Some(text.to_owned())),
         "delete_after" => options.delete_after = Some(duration()?),
+        "delete_failed_after" => options.delete_failed_after = Some(Some(duration()?)),
         "expire_in" => options.expire_in = Some(duration()?),
         "heartbeat" => options.heartbeat = Some(Some(duration()?)),
         "on_complete" => options.on_complete = Some(Some(text.to_owned())),

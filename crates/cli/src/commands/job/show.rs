@@ -81,7 +81,11 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference], jour
     let reason = source.and_then(|source| source.reason.as_ref());
     let caller =
         job.caller.as_ref().map(|caller| format!("{} in {}, as {:?}", caller.id, caller.queue, caller.name));
-    let start_at = job.waiting_for.as_ref().map_or(Some(job.start_at), |wait| wait.deadline);
+    let start_at = job
+        .waiting_for
+        .as_ref()
+        .filter(|wait| wait.sleep.is_none())
+        .map_or(Some(job.start_at), |wait| wait.deadline);
     let mut pairs = vec![
         ("id", job.id.clone()),
         ("message id", job.message_id.clone()),

@@ -8,7 +8,7 @@ use millpond_client::jobs::{CircuitBreaker, RateLimit};
 use crate::value;
 
 /// A limit, or `None` for the word `none`. Without the alias, clap would take the flag's value to be optional.
-type Limit<T> = Option<T>;
+pub(crate) type Limit<T> = Option<T>;
 
 /// A rate limit as its flag gives it.
 #[derive(Clone, Copy, Debug)]
@@ -95,7 +95,7 @@ fn rate(text: &str) -> Result<Limit<Rate>, &'static str> {
     (text != "none").then(|| parse().ok_or(expected)).transpose()
 }
 
-fn count(text: &str) -> Result<Limit<u32>, &'static str> {
+pub(crate) fn count(text: &str) -> Result<Limit<u32>, &'static str> {
     (text != "none").then(|| text.parse().map_err(|_| "expected a positive number, or none")).transpose()
 }
 

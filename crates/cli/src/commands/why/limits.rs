@@ -60,6 +60,10 @@ pub(super) fn advice(queue: &str, reason: &str, names: &Names<'_>) -> Option<Str
             "wait, or end the hold with `millpond job-queue hold {queue}{} --clear`",
             group_flag(names.held_group.unwrap_or("GROUP"))
         ),
+        "limit_full" => format!(
+            "wait, or raise the limit with `millpond limit set {limit} --concurrency COUNT` or --group-concurrency; \
+             `millpond limit show {limit}` lists the queues that share it"
+        ),
         "limit_held" => {
             format!("wait, or end the hold with `millpond job-queue hold {queue} --limit --clear`")
         }

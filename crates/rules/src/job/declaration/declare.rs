@@ -12,7 +12,7 @@ use crate::id::QueueNumber;
 use crate::job::limits::{JOBS_MAX, NAME_BYTES_MAX, TASKS_DECLARED_MAX, TASKS_KEPT_MAX, WORKFLOWS_MAX};
 use crate::job::request::check::{check_queue_name, check_text};
 use crate::job::worker::WorkerId;
-use crate::job::{JobOptions, JobOutcome, JobQueueRow, LimitSettings};
+use crate::job::{JobOptions, JobOutcome, JobQueueRow, LimitChange};
 use crate::outcome::Rejection;
 use crate::queue::create::check_range;
 use crate::stamp::Stamp;
@@ -39,7 +39,7 @@ pub struct Declare {
     /// The queues; at most 1,000, each once.
     pub queues: Vec<QueueDeclaration>,
     /// The named limits; at most 1,000, each once.
-    pub limits: Vec<(Box<str>, LimitSettings)>,
+    pub limits: Vec<(Box<str>, LimitChange)>,
 }
 
 /// What a client declares for one queue.
@@ -57,6 +57,8 @@ pub struct QueueDeclaration {
     pub workflows: BTreeSet<Box<str>>,
     /// The one of `tasks` that takes every job's payload as it is. It is listed under the queue's name.
     pub handler: Option<Box<str>>,
+    /// Whether its `tasks` belong to other queues, and so are listed only for a request that names this one.
+    pub is_unlisted: bool,
 }
 
 /// The result of declaring one queue.

@@ -9,7 +9,7 @@ use super::standing::RELEASES_MAX;
 use super::{Declare, DeclareMode, QueueDeclaration, QueueOptions};
 use crate::job::fetch::rate::named::{check_cost, unknown_limit};
 use crate::job::limits::LIMITS_MAX;
-use crate::job::{JobQueueRow, LimitRow, LimitSettings};
+use crate::job::{JobQueueRow, LimitChange, LimitRow, LimitSettings};
 use crate::outcome::Rejection;
 use crate::queue::create::check_range;
 use crate::state::Core;
@@ -20,6 +20,8 @@ use crate::state::Core;
 pub(crate) struct LimitDeclarers(Vec<(LimitSettings, Declarer)>);
 
 pub(super) struct LimitPlan {
+    change: LimitChange,
+    /// The declared settings, with any concurrency that they keep from the last declaration.
     wanted: LimitSettings,
     settings: LimitSettings,
     declared: Option<LimitSettings>,
@@ -30,7 +32,7 @@ pub(super) type LimitPlans<'a> = BTreeMap<&'a str, LimitPlan>;
 /// Returns the warning for a queue whose declared limit is not in effect.
 pub(super) fn override_warning(queue: &JobQueueRow, plans: &LimitPlans<'_>) -> Option<String> {
     let name = queue.limit.as_deref()?;
-    plans.get(name).filter(|plan| plan.settings != plan.wanted).map(|_| {
+    plans.get(name).filter(|plan| plan.change.over(Some(plan.settings)) != plan.settings).map(|_| {
         format!("an operator has overridden the limit {name}, so its declared settings are not in effect until they change or are set again")
     })
 }
@@ -44,12 +46,12 @@ impl Core {
         check_range("limits", declare.limits.len(), 0, LIMITS_MAX)?;
         let mut names = BTreeSet::new();
         let mut plans = LimitPlans::new();
-        for (name, wanted) in &declare.limits {
-            wanted.check(name)?;
+        for (name, change) in &declare.limits {
+            change.check(name)?;
             if !names.insert(name) {
                 return Err(Rejection::out_of_range("limits", format!("{name} twice"), "each limit once"));
             }
-            plans.extend(self.plan_limit(name, *wanted, declare.mode, caller).map(|plan| (&**name, plan)));
+            plans.extend(self.plan_limit(name, *change, declare.mode, caller).map(|plan| (&**name, plan)));
         }
         self.check_limit_count(plans.keys().copied())?;
         Ok(plans)
@@ -58,12 +60,15 @@ impl Core {
     fn plan_limit(
         &self,
         name: &str,
-        wanted: LimitSettings,
+        change: LimitChange,
         mode: DeclareMode,
         caller: Declarer,
     ) -> Option<LimitPlan> {
-        let applied = LimitPlan { wanted, settings: wanted, declared: Some(wanted) };
-        let Some(stored) = self.limit(name) else { return (mode != DeclareMode::Renew).then_some(applied) };
+        let stored = self.limit(name);
+        let wanted = change.over(stored.and_then(|stored| stored.declared));
+        let settings = change.over(stored.map(|stored| stored.settings));
+        let applied = LimitPlan { change, wanted, settings, declared: Some(wanted) };
+        let Some(stored) = stored else { return (mode != DeclareMode::Renew).then_some(applied) };
         let declarer_of = |settings: LimitSettings| {
             let all = &self.jobs.limit_declarers.get(name)?.0;
             all.iter().find(|(declared, _)| *declared == settings).map(|(_, last)| *last)
@@ -74,7 +79,7 @@ impl Core {
             || stored.declared == Some(wanted)
             || mode == DeclareMode::Renew && is_upheld
         {
-            return Some(LimitPlan { wanted, settings: stored.settings, declared: stored.declared });
+            return Some(LimitPlan { settings: stored.settings, declared: stored.declared, ..applied });
         }
         let is_running = mode == DeclareMode::Renew
             || declarer_of(wanted).is_some_and(|last| self.still_stands(last, caller.at));
@@ -87,7 +92,7 @@ impl Core {
     }
 
     pub(super) fn store_limits(&mut self, plans: LimitPlans<'_>, mode: DeclareMode, caller: Declarer) {
-        for (name, LimitPlan { wanted, settings, declared }) in plans {
+        for (name, LimitPlan { wanted, settings, declared, .. }) in plans {
             if mode != DeclareMode::Ensure || self.limit(name).is_none() {
                 let all = &mut self.jobs.limit_declarers.entry(name.into()).or_default().0;
                 all.retain(|(declared, last)| *declared != wanted && last.worker != caller.worker);

@@ -103,6 +103,7 @@ settings! {
     Cost "cost" job.cost,
     Limit "limit" limit,
     CircuitBreaker "circuit_breaker" circuit_breaker,
+    DeleteFailedAfter "delete_failed_after" job.delete_failed_after,
 }
 
 /// A set of settings.
@@ -209,6 +210,7 @@ impl QueueOptions {
             on_failure: Some(settings.on_failure.clone()),
             on_failure_task: Some(settings.on_failure_task.clone()),
             cost: Some(settings.cost),
+            delete_failed_after: Some(settings.delete_failed_after),
         };
         Self { job, ..Self::default() }
     }

@@ -130,7 +130,10 @@ impl Core {
             let Some(declared) = row.declaration.as_deref() else { continue };
             let queue = self.queue_name(row);
             let has_own_task = declared.has_own_task() || self.is_worked_whole(queue, now);
-            let names = declared.names().chain(has_own_task.then_some(queue));
+            let is_listed = |name: &&str| {
+                query.queue.is_some() || declared.named(name).is_some_and(|task| !task.is_unlisted)
+            };
+            let names = declared.names().filter(is_listed).chain(has_own_task.then_some(queue));
             for name in names.filter(|name| is_wanted(name, queue)) {
                 found.insert((name, queue), (row, declared));
                 if found.len() > query.limit {

@@ -47,12 +47,13 @@ impl QueueDeclaration {
 }
 
 impl Declaration {
-    /// Records which of the names in an applied declaration are workflows, and which is a handler.
+    /// Records which of the names in an applied declaration are workflows, handlers or copies.
     pub(super) fn note_kinds(&mut self, applied: &QueueDeclaration) {
         for name in applied.tasks.keys() {
             if let Some(task) = self.tasks.get_mut(name) {
                 task.is_workflow = applied.workflows.contains(name);
                 task.is_handler = applied.handler.as_ref() == Some(name);
+                task.is_unlisted = applied.is_unlisted;
             }
         }
         // A worker that declares only tasks of a shared queue says nothing about its other jobs.

@@ -239,7 +239,7 @@ impl Transaction<'_> {
                 self.tally(job.queue.queue, Tally::CountedUntil(until));
             }
         }
-        self.count_cost(job)?;
+        self.count_in_limit(job)?;
         self.limited_group(job)?.map_or(Ok(()), |(group, _)| self.park(job, &group).map(drop))
     }
 

@@ -38,7 +38,10 @@ impl Job {
 
     /// A job that waits without a deadline has only a placeholder for its start time.
     fn deferred_until(&self) -> Option<Timestamp> {
-        let is_open_ended = self.row.suspension(&self.delivery).is_some_and(|wait| wait.deadline.is_none());
+        let is_open_ended = self
+            .row
+            .suspension(&self.delivery)
+            .is_some_and(|wait| wait.deadline.is_none() && wait.sleep.is_none());
         let has_start = self.delivery.state == DeliveryState::Delayed && !self.is_blocked() && !is_open_ended;
         has_start.then_some(self.row.start_at)
     }

@@ -147,7 +147,7 @@ impl Journal {
     }
 }
 
-/// The sleep, wait or retry delay of a suspended job that ends first.
+/// The step of a suspended job that ends first, or for a workflow the wait or call beside such a sleep.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Suspension {
@@ -157,6 +157,9 @@ pub struct Suspension {
     pub name: Box<str>,
     /// Its deadline.
     pub deadline: Option<Timestamp>,
+    /// The name of the sleep beside it, if that ends first.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sleep: Option<Box<str>>,
     /// The start time that it gave the job. Whatever sets another ends the suspension.
     pub(super) until: Timestamp,
     /// Whether the job is in its queue's count of waiting jobs. Version 0.4 had no such count.

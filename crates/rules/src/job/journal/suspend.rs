@@ -52,11 +52,14 @@ impl Transaction<'_> {
             resume_after.map_or(until, |span| until.min(self.core.jump.end(self.now, span.duration())));
         // A sleep beside a wait is usually its deadline. Released programs expect a task's job to name the sleep.
         let prefers_wait = first.kind == StepKind::Sleep && job.row.workflow().is_some();
-        let shown = awaited.iter().find(|row| prefers_wait && row.kind == StepKind::Wait).unwrap_or(first);
+        let beside =
+            awaited.iter().find(|row| prefers_wait && matches!(row.kind, StepKind::Call | StepKind::Wait));
+        let shown = beside.unwrap_or(first);
         job.journal_mut().suspension = Some(Suspension {
             kind: shown.kind,
             name: shown.name.clone(),
-            deadline: first.deadline,
+            deadline: shown.deadline,
+            sleep: beside.map(|_| first.name.clone()),
             until,
             is_counted: matches!(shown.kind, StepKind::Call | StepKind::Wait),
         });

@@ -43,7 +43,7 @@
 //! | `parked` | group, lane | count of 1 | lanes that a rate limit keeps out of the ready index |
 //! | `aside` | cost or group, order | reference | jobs that a named limit or a hold keeps out of the ready index |
 //! | `held`, `hold_ends` | group; time, group | count: the end in milliseconds; of 1 | held groups |
-//! | `limit` | name, and `rate`, `grouped`, `starts`, `held` or `hold_ends` | count | named limits, under [`QueueNumber::NONE`] |
+//! | `limit` | name, and `rate`, `grouped`, `starts`, `freed`, `held` or `hold_ends` | count | named limits, under [`QueueNumber::NONE`] |
 //! | `unscheduled` | minute, key | count | a deleted schedule's last occurrence in milliseconds, if that was recent |
 //! | `sample` | time, newest first | sample | statistics |
 //! | `bundle`, `vars` | version | text | the app's versions, under [`QueueNumber::NONE`] |

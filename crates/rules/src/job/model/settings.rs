@@ -134,6 +134,9 @@ pub struct JobSettings {
     /// What a start adds to its queue's named limit. Range: 0 to 10^12. Default: none, which counts as 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cost: Option<u64>,
+    /// Replaces `delete_after` for a job that has failed or was cancelled. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delete_failed_after: Option<Span>,
 }
 
 impl Default for JobSettings {
@@ -154,6 +157,7 @@ impl Default for JobSettings {
             on_failure: None,
             on_failure_task: None,
             cost: None,
+            delete_failed_after: None,
         }
     }
 }
@@ -193,6 +197,8 @@ pub(in crate::job) struct SparseSettings {
     on_failure_task: Option<Box<str>>,
     #[serde(skip_serializing_if = "is_default")]
     cost: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    delete_failed_after: Option<Span>,
 }
 
 fn is_retry_limit(limit: &u32) -> bool {
@@ -233,6 +239,8 @@ pub struct JobOptions {
     pub on_failure_task: Option<Option<Box<str>>>,
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub cost: Option<Option<u64>>,
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub delete_failed_after: Option<Option<Span>>,
 }
 
 /// Distinguishes a null field from a missing one.
@@ -270,6 +278,7 @@ impl JobOptions {
             on_failure: self.on_failure.as_ref().unwrap_or(&base.on_failure).clone(),
             on_failure_task: self.on_failure_task.as_ref().unwrap_or(&base.on_failure_task).clone(),
             cost: self.cost.unwrap_or(base.cost),
+            delete_failed_after: self.delete_failed_after.unwrap_or(base.delete_failed_after),
         }
     }
 }

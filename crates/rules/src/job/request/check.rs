@@ -238,6 +238,7 @@ impl Core {
         check_span("expire_in", options.expire_in, SECOND, LEASE_MAX)?;
         check_span("retention", options.retention, SECOND, SPAN_MAX)?;
         check_span("delete_after", options.delete_after, Span::ZERO, SPAN_MAX)?;
+        check_span("delete_failed_after", options.delete_failed_after.flatten(), Span::ZERO, SPAN_MAX)?;
         check_span("heartbeat", options.heartbeat.flatten(), SECOND, LEASE_MAX)?;
         check_range(
             "retry_factor_permille",

@@ -10,7 +10,7 @@ use crate::id::{LeaseGeneration, MessageId, Sequence};
 use crate::job::worker::Worker;
 use crate::job::{
     AddMembers, ChildQuery, CircuitBreaker, Declare, ExternalBatch, FollowedJob, JobEdit, JobGroup, JobId,
-    JobOptions, JobState, LimitSettings, NewBatch, NewCall, NewRepair, NewReport, NewSchedule, NewSignal,
+    JobOptions, JobState, LimitChange, NewBatch, NewCall, NewRepair, NewReport, NewSchedule, NewSignal,
     NewStep, OnParentFailure, Policy, RateLimit, Search, SettingSet, Span, TaskQuery, WorkflowVersions,
 };
 use crate::time::Timestamp;
@@ -97,7 +97,7 @@ pub enum JobCommand {
     /// Deletes the page of jobs that [`JobCommand::Find`] would return.
     Purge(Box<str>, Find),
     /// Creates or changes the limit with this name.
-    PutLimit(Box<str>, LimitSettings),
+    PutLimit(Box<str>, LimitChange),
     /// Creates or replaces a schedule.
     PutSchedule(Box<str>, Box<NewSchedule>),
     /// Replaces queued dead letters with new jobs in another queue.

@@ -102,7 +102,7 @@ impl Core {
             }
             C::ListTasks(query) => self.list_tasks(query, stamp.now),
             C::PauseSchedule { queue, key, is_paused } => self.pause_schedule(queue, key, *is_paused, stamp),
-            C::PutLimit(name, settings) => self.put_limit(name, *settings, stamp),
+            C::PutLimit(name, change) => self.put_limit(name, *change, stamp),
             C::PutSchedule(queue, spec) => self.put_schedule(queue, spec, stamp),
             C::Search(search) => self.search(id, search, stamp),
             C::Subscribe { queue, event, is_subscribed } => {
@@ -142,6 +142,7 @@ impl Core {
         let result = work(&mut transaction).and_then(|value| {
             transaction.write_batches()?;
             transaction.write_unblocked_keys()?;
+            transaction.unpark_freed_groups()?;
             transaction.write_calls().map(|()| value)
         });
         let charge = transaction.charge;

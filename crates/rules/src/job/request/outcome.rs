@@ -337,6 +337,17 @@ pub enum JobWhy {
     KeySuspended(Box<str>, JobId),
     /// The ready jobs wait for earlier jobs with the same keys.
     KeysBusy,
+    /// A named limit has no place for the next job, or keeps it for another queue.
+    LimitFull {
+        /// Its name.
+        limit: Box<str>,
+        /// The group, if this is about its `group_concurrency`.
+        group: Option<Box<str>>,
+        /// The places that are taken.
+        active: u64,
+        /// The number of places.
+        concurrency: u64,
+    },
     /// This named limit is held until this time.
     LimitHeld(Box<str>, Timestamp),
     /// A named limit has no room for the next job, or keeps it for another queue.

@@ -94,11 +94,26 @@ impl Transaction<'_> {
                 let Some(found) = self.keyed_jobs(search, key, queues, first)? else { return Ok(None) };
                 found
             }
-            _ => return Ok(None),
+            _ => {
+                let Some(found) = self.deduplicated_jobs(search, queues)? else { return Ok(None) };
+                found
+            }
         };
         let rows =
             self.each(found, |transaction, job| transaction.delivery(job.delivery))?.into_iter().flatten();
         Ok(Some(rows.filter(|row| queues.binary_search(&row.queue).is_ok()).collect()))
+    }
+
+    /// Returns the jobs with a deduplication key, or `None` if there are too many or finished ones are wanted too.
+    fn deduplicated_jobs(
+        &mut self,
+        search: &Search,
+        queues: &[QueueNumber],
+    ) -> RuleResult<Option<Vec<JobRef>>> {
+        let wants_finished = STATES[3..].iter().any(|state| search.allows(*state));
+        let Some(key) = search.dedup_key.as_deref().filter(|_| !wants_finished) else { return Ok(None) };
+        let prefixes: Vec<_> = queues.iter().map(|queue| JobKey::dedup(*queue, key)).collect();
+        self.refs_if_few(&prefixes)
     }
 
     /// Returns the jobs with a key that a page can examine, or `None` if that would read too many.
@@ -125,8 +140,13 @@ impl Transaction<'_> {
                 self.each(&prefixes, |transaction, prefix| transaction.refs(prefix, after, limit))?.concat(),
             ));
         }
+        self.refs_if_few(&prefixes)
+    }
+
+    /// Returns all the references with these prefixes, unless there are too many.
+    fn refs_if_few(&mut self, prefixes: &[JobKey]) -> RuleResult<Option<Vec<JobRef>>> {
         let limit = (KEY_ENTRIES_MAX / prefixes.len().max(1)).clamp(2, KEYED_MAX);
-        let found = self.each(&prefixes, |transaction, prefix| transaction.refs(prefix, None, limit))?;
+        let found = self.each(prefixes, |transaction, prefix| transaction.refs(prefix, None, limit))?;
         let is_whole = found.iter().all(|jobs| jobs.len() < limit);
         Ok(Some(found.concat()).filter(|jobs| is_whole && jobs.len() <= KEYED_MAX))
     }

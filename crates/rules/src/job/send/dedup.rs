@@ -33,6 +33,13 @@ fn escaped(key: &str) -> String {
     ['%'].into_iter().chain(JobKey::RESERVED).fold(key.to_owned(), encode)
 }
 
+impl JobKey {
+    /// Returns the prefix of the entries of a deduplication key. Every unfinished job with that key has one.
+    pub(in crate::job) fn dedup(queue: QueueNumber, key: &str) -> Self {
+        Self::named(queue, "dedup", escaped(key))
+    }
+}
+
 impl Job {
     /// Returns the prefix of its key's entries and the time until which it holds the key, if its state allows that.
     fn dedup_claim(&self) -> Option<(JobKey, Timestamp)> {
@@ -43,7 +50,7 @@ impl Job {
             JobState::Active if planted!(DedupFreedAtStart) => None,
             _ => dedup.until.or(Some(Timestamp::NEVER)),
         };
-        Some((JobKey::named(self.queue.queue, "dedup", escaped(&dedup.key)), until?))
+        Some((JobKey::dedup(self.queue.queue, &dedup.key), until?))
     }
 
     pub(in crate::job) fn dedup_entry(&self) -> Option<JobKey> {

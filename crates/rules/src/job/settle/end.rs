@@ -214,7 +214,9 @@ impl Transaction<'_> {
 
     /// Returns when a job that finishes now is deleted, unless its children still need it then.
     fn clean_up_time(&self, job: &Job, state: DeliveryState) -> Timestamp {
-        let mut keep = job.row.settings.delete_after;
+        let settings = &job.row.settings;
+        let if_failed = settings.delete_failed_after.filter(|_| state != DeliveryState::Completed);
+        let mut keep = if_failed.unwrap_or(settings.delete_after);
         if keep == Span::ZERO {
             return Timestamp::NEVER;
         }

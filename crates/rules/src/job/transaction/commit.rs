@@ -116,7 +116,9 @@ impl Core {
                 }
             }
             Tally::KeyFreed(key, job) => self.jobs.freed_keys.push((self.name_of(number), key, job)),
+            Tally::LimitHasWork(limit) => self.tasks.add(Task::Limit(limit)),
             Tally::LimitUsedUntil(limit, at) => self.tasks.add_at(Task::Limit(limit), at),
+            Tally::PlaceFreed(limit, group) => self.offer_place(limit, &group),
             Tally::Prolonged(lease, since) => self.claims.note_held(lease, number, since),
             Tally::Ran(row, start_at) => self.note_run(&row, start_at, stamp.now),
             Tally::Scheduled(job, state) => self.note_scheduled_end(number, &job, state),

@@ -185,6 +185,7 @@ impl Transaction<'_> {
         if let Some(old) = old {
             self.notify_viewers(old, new);
             self.follow_claims(old, new);
+            self.note_if_place_is_freed(old, new);
             self.note_if_unblocked(old, new);
             self.note_if_interrupted(old, new);
         }

@@ -118,7 +118,9 @@ impl Core {
     fn free_places(&mut self, is_free: impl Fn(&Self, (QueueNumber, u64), &Place) -> bool) {
         let freed = self.jobs.places.kept.iter().filter(|(key, place)| is_free(self, **key, place));
         for key @ (queue, number) in freed.map(|(key, _)| *key).collect::<Vec<_>>() {
-            self.jobs.places.kept.remove(&key);
+            if let Some(place) = self.jobs.places.kept.remove(&key) {
+                self.offer_kept_place(queue, place.job.group.as_ref());
+            }
             self.end_remnant(Cause::Aborted(queue, number));
             self.recheck_fetches(queue);
         }

@@ -76,6 +76,13 @@ pub(crate) const LIMIT_USED: Family = family(
     Gauge,
     "The total cost in the limit's window, or in that of its fullest group.",
 );
+pub(crate) const LIMIT_ACTIVE: Family =
+    family("millpond_limit_active", Gauge, "The active jobs in all the limit's queues.");
+pub(crate) const LIMIT_CONCURRENCY: Family = family(
+    "millpond_limit_concurrency",
+    Gauge,
+    "The most active jobs that the limit allows, if it has a concurrency.",
+);
 pub(crate) const LIMIT_HELD: Family = family("millpond_limit_held", Gauge, "1 if the limit is held, else 0.");
 pub(crate) const LIMIT_HELD_GROUPS: Family =
     family("millpond_limit_held_groups", Gauge, "Groups that are held in all queues of the limit.");

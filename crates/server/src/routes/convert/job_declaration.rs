@@ -13,7 +13,7 @@ use millpond_rules::job::{
 };
 use serde_json::{Value, json};
 
-use super::limit::{circuit_breaker, read_settings};
+use super::limit::{circuit_breaker, read_change};
 use super::{job_input, job_queue, job_settings};
 use crate::error::ApiError;
 
@@ -25,7 +25,10 @@ pub(crate) fn declare(body: &Parsed<'_>) -> Result<Declare, ApiError> {
         let limit = format!("at most {TASKS_MAX} in all the queues of one declaration");
         return Err(Rejection::out_of_range("tasks", tasks, limit).into());
     }
-    let limit = |limit: &Parsed<'_>| (limit.get("name").boxed().unwrap_or_default(), read_settings(limit));
+    let limit = |(index, limit): (usize, &Parsed<'_>)| {
+        let name = limit.get("name").boxed().unwrap_or_default();
+        read_change(limit, &format!("limits[{index}].")).map(|change| (name, change))
+    };
     Ok(Declare {
         worker: body.get("worker_id").uuid().map(WorkerId),
         mode: match body.get("mode").text() {
@@ -34,7 +37,7 @@ pub(crate) fn declare(body: &Parsed<'_>) -> Result<Declare, ApiError> {
             _ => DeclareMode::Ensure,
         },
         queues: body.get("queues").items().iter().map(queue).collect(),
-        limits: body.get("limits").items().iter().map(limit).collect(),
+        limits: body.get("limits").items().iter().enumerate().map(limit).collect::<Result<_, _>>()?,
     })
 }
 
@@ -55,6 +58,7 @@ fn queue(body: &Parsed<'_>) -> QueueDeclaration {
         }),
         tasks: tasks.iter().map(|(name, options)| (name.as_str().into(), task(options))).collect(),
         handler: body.get("handler").boxed(),
+        is_unlisted: body.get("unlisted").flag(),
         keep_defaults: body.get("keep_defaults").flag(),
         workflows: body.get("workflows").items().iter().filter_map(Parsed::boxed).collect(),
     }

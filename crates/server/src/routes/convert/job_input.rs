@@ -45,6 +45,7 @@ pub(super) fn options(body: &Parsed<'_>) -> JobOptions {
     options.expire_in = span(body.get("expire_in"));
     options.retention = span(body.get("retention"));
     options.delete_after = span(body.get("delete_after"));
+    options.delete_failed_after = body.get("delete_failed_after").change(span);
     options.heartbeat = body.get("heartbeat").change(span);
     options.dead_letter = body.get("dead_letter").change(Parsed::boxed);
     options.retry_factor_permille = body.get("retry_factor_permille").change(Parsed::number);

@@ -203,5 +203,10 @@ pub(crate) fn result(stored: StepStored) -> JobStepResult {
 }
 
 pub(super) fn wait(own: &Suspension) -> JobWait {
-    JobWait { kind: variant(own.kind), name: own.name.to_string(), deadline: own.deadline.map(time) }
+    JobWait {
+        kind: variant(own.kind),
+        name: own.name.to_string(),
+        deadline: own.deadline.map(time),
+        sleep: own.sleep.as_deref().map(str::to_owned),
+    }
 }

@@ -1,21 +1,35 @@
 //! Converts named limits, holds and circuit breakers.
 
+use millpond_api::input_error::InputError;
 use millpond_api::response;
 use millpond_api::shape::Parsed;
-use millpond_rules::job::{BreakerView, CircuitBreaker, LimitSettings, LimitView};
+use millpond_rules::job::{BreakerView, CircuitBreaker, LimitChange, LimitSettings, LimitView};
 use millpond_rules::time::Timestamp;
 
 use super::job_input;
 use super::value::{span, text, time, variant};
 use crate::access::{caller, reach};
 
-pub(crate) fn read_settings(body: &Parsed<'_>) -> LimitSettings {
-    LimitSettings {
-        max: body.get("max").number().unwrap_or_default(),
-        per: job_input::span(body.get("per")).unwrap_or_default(),
-        per_group: body.get("per_group").flag(),
-        count_resumes: body.get("count_resumes").boolean().unwrap_or(true),
+/// Reads a limit whose fields have this prefix in the request.
+pub(crate) fn read_change(body: &Parsed<'_>, prefix: &str) -> Result<LimitChange, InputError> {
+    let is_given = |field: &&str| *body.get(field) != Parsed::Absent;
+    let mut settings = LimitSettings {
+        concurrency: body.get("concurrency").number(),
+        group_concurrency: body.get("group_concurrency").number(),
+        ..LimitSettings::UNLIMITED
+    };
+    if !settings.has_concurrency() || ["max", "per", "per_group", "count_resumes"].iter().any(is_given) {
+        let missing = |field| InputError::missing(format!("{prefix}{field}"));
+        settings.max = body.get("max").number().ok_or_else(|| missing("max"))?;
+        settings.per = job_input::span(body.get("per")).ok_or_else(|| missing("per"))?;
+        settings.per_group = body.get("per_group").flag();
+        settings.count_resumes = body.get("count_resumes").boolean().unwrap_or(true);
     }
+    Ok(LimitChange {
+        settings,
+        keeps_concurrency: !is_given(&"concurrency"),
+        keeps_group_concurrency: !is_given(&"group_concurrency"),
+    })
 }
 
 pub(super) fn read_circuit_breaker(value: &Parsed<'_>) -> Option<CircuitBreaker> {
@@ -35,6 +49,9 @@ pub(crate) fn limit(view: &LimitView) -> response::Limit {
         per: span(settings.per),
         per_group: settings.per_group,
         count_resumes: settings.count_resumes,
+        concurrency: settings.concurrency,
+        group_concurrency: settings.group_concurrency,
+        active: settings.has_concurrency().then_some(view.active),
         queues: view.queues.iter().filter(|queue| reach.contains(queue)).map(ToString::to_string).collect(),
         used: view.used,
         groups: listed(&view.groups, |(id, used)| response::LimitGroup { id: id.to_string(), used: *used }),

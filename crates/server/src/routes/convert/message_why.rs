@@ -121,7 +121,7 @@ impl Located {
 
     fn waiting(&self, row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {
         if let Some(suspension) = row.job.as_ref().and_then(|job| job.suspension(row)) {
-            return suspended(suspension);
+            return suspended(suspension, row.due_at);
         }
         if let Some(since) = row.job.as_ref().and_then(|job| job.departed_at()) {
             return departed(row, since);
@@ -194,8 +194,13 @@ fn held_back(row: &DeliveryRow, cause: &Why) -> (&'static str, String) {
     ("ready", format!("has been ready since {}, but {}", at(row.due_at), cause.detail))
 }
 
-fn suspended(Suspension { kind, name, deadline, .. }: &Suspension) -> (&'static str, String) {
-    let until = deadline.map_or("with no timeout".to_owned(), |deadline| format!("until {}", at(deadline)));
+fn suspended(suspension: &Suspension, due_at: Timestamp) -> (&'static str, String) {
+    let Suspension { kind, name, deadline, sleep, .. } = suspension;
+    let mut until =
+        deadline.map_or("with no timeout".to_owned(), |deadline| format!("until {}", at(deadline)));
+    if let Some(sleep) = sleep {
+        until = format!("{until}, beside the sleep {sleep:?}, and runs again by {}", at(due_at));
+    }
     match kind {
         StepKind::Call => ("waiting_for_call", format!("waits for the call {name:?} {until}")),
         StepKind::Run => ("retrying", format!("waits {until} to try step {name:?} again")),

@@ -29,7 +29,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("GroupStatus", "dead_letter_count delayed_count leased_count observed_generation ready_count"),
     (
         "Job",
-        "dead_letter dedup_key delete_after expire_in heartbeat lease_generation on_complete \
+        "dead_letter dedup_key delete_after delete_failed_after expire_in heartbeat lease_generation on_complete \
          on_failure on_failure_task ref retention retry_delay retry_delay_max singleton_key \
          step_scope task trace_context worker",
     ),
@@ -40,7 +40,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("JobQueue", "database_id events"),
     (
         "JobQueueSpec",
-        "annotations dead_letter delete_after expire_in heartbeat limit on_complete on_failure \
+        "annotations dead_letter delete_after delete_failed_after expire_in heartbeat limit on_complete on_failure \
          on_failure_task retention retry_delay retry_delay_max tier_weights",
     ),
     ("JobQueueStatus", "active_keys"),
@@ -49,11 +49,12 @@ const FIELDS: &[(&str, &str)] = &[
     (
         "JobSchedule",
         "annotations dead_letter debounce_delay debounce_delay_max dedup_key dedup_window delay \
-         delete_after expire_in expression heartbeat key min_interval on_complete on_failure \
+         delete_after delete_failed_after expire_in expression heartbeat key min_interval on_complete on_failure \
          on_failure_task retention retry_delay retry_delay_max singleton_key throttle tier time_zone",
     ),
     ("JobStepList", "linger"),
     ("JobSubscription", "event"),
+    ("JobWait", "sleep"),
     ("JobWaiting", "step"),
     ("JobWaitingSample", "missing"),
     ("Limit", "per queues"),

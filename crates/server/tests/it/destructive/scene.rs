@@ -217,7 +217,7 @@ impl Scene {
             ("created_before" | "finished_before" | "end_time", _) => (time(15), "ab"),
             ("exclude_copies", Items::DeadJobs) => (json!(true), ""),
             ("exclude_copies" | "exclude_children" | "roots_only", _) => (json!(true), "abc"),
-            ("task", _) => (json!("other"), ""),
+            ("task" | "dedup_key", _) => (json!("other"), ""),
             ("queue", _) => (json!("source"), ""),
             ("source_queue", _) => (json!("other"), ""),
             ("states", Items::QueuedJobs) => (json!(["active"]), ""),

@@ -31,7 +31,7 @@ impl Call {
 }
 
 const SEARCH: &str = "data queue ids singleton_key group_id flow_id batch_id states text created_after \
-                      created_before finished_after finished_before waiting_for task exclude_children";
+                      created_before finished_after finished_before waiting_for task exclude_children dedup_key";
 const FAILURES: &str = "error_id end_time exclude_copies roots_only";
 const DIED: &str = "start_time end_time message_ids";
 

@@ -56,3 +56,16 @@ async fn a_key_is_not_taken_for_its_neighbours_after_a_restart() {
         jobs = jobs.restart(0).await;
     }
 }
+
+#[tokio::test]
+async fn a_search_finds_the_jobs_that_were_sent_with_a_key() {
+    let jobs = Jobs::with(json!({})).await;
+    let finished = jobs.send(json!({ "dedup_key": "page%1" })).await;
+    jobs.fetch().await;
+    assert!(jobs.settle("complete", &finished).await);
+    let holder = jobs.send(json!({ "dedup_key": "page%1" })).await;
+    jobs.send(json!({ "dedup_key": "page%10" })).await;
+    assert_eq!(jobs.found(json!({ "dedup_key": "page%1" })).await, json!([finished, holder]));
+    let unfinished = json!({ "dedup_key": "page%1", "states": ["created", "retry", "active"] });
+    assert_eq!(jobs.found(unfinished).await, json!([holder]));
+}

@@ -154,3 +154,27 @@ async fn a_failed_parent_is_not_kept_where_it_blocks_the_key_of_its_child() {
     jobs.pass(5).await;
     assert_eq!(jobs.fetch().await, json!(["child"]));
 }
+
+#[tokio::test]
+async fn failed_and_cancelled_jobs_can_have_their_own_retention() {
+    let jobs =
+        Jobs::with(json!({ "retry_limit": 0, "delete_after": "60s", "delete_failed_after": "600s" })).await;
+    let ends = [
+        ("complete", json!({})),
+        ("fail", json!({ "delete_failed_after": null })),
+        ("fail", json!({})),
+        ("cancel", json!({})),
+        ("fail", json!({ "delete_failed_after": "0s" })),
+    ];
+    for (number, (verb, mut job)) in ends.into_iter().enumerate() {
+        job["data"] = json!(number);
+        let id = jobs.send(job).await;
+        jobs.fetch().await;
+        assert!(jobs.settle(verb, &id).await);
+    }
+    jobs.pass(61).await;
+    let kept = jobs.all("q").await;
+    assert_eq!(field(&kept, "delete_failed_after"), json!(["600s", "600s", "0s"]));
+    jobs.pass(540).await;
+    assert_eq!(field(&jobs.all("q").await, "data"), json!([4]));
+}

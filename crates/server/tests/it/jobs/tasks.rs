@@ -18,7 +18,7 @@ impl Jobs {
         self.server.get(&format!("/v1/tasks{query}")).await.ok()
     }
 
-    async fn found(&self, filter: Value) -> Value {
+    pub(super) async fn found(&self, filter: Value) -> Value {
         field(&self.server.post("/v1/jobs:find", filter).await.ok()["jobs"], "id")
     }
 
@@ -211,4 +211,17 @@ async fn running_steps_are_shown_only_while_their_lease_lasts() {
     jobs.end_run("release", &job, json!({})).await;
     jobs.next_job().await;
     assert_eq!(jobs.get(&job["id"]).await.get("running_steps"), None);
+}
+
+#[tokio::test]
+async fn the_copies_of_other_queues_tasks_are_listed_only_with_their_queue() {
+    let jobs = Jobs::with(json!({})).await;
+    let tasks = json!({ "mail": {} });
+    let queues =
+        json!([{ "queue": "q", "tasks": tasks }, { "queue": "urgent", "tasks": tasks, "unlisted": true }]);
+    jobs.server.post("/v1/jobs:declare", json!({ "mode": "apply", "queues": queues })).await.ok();
+    for (query, queue) in [("", "q"), ("?name=mail", "q"), ("?queue=urgent", "urgent")] {
+        let listed = jobs.server.get(&format!("/v1/tasks{query}")).await.ok();
+        assert_eq!(field(&listed["tasks"], "queue"), json!([queue]), "{query}");
+    }
 }

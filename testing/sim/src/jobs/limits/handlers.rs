@@ -64,7 +64,7 @@ impl World {
         self.stored.jobs.values().filter(|job| job.lease().is_some()).cloned().collect()
     }
 
-    /// Advances or snoozes an active job, revokes its lease, or sends more.
+    /// Advances, snoozes, cancels or deletes an active job, revokes its lease, or sends more.
     pub(super) fn work(&mut self) -> Verdict {
         match self.random.pick(&self.active_jobs()) {
             None => self.send_jobs(),
@@ -72,6 +72,10 @@ impl World {
                 self.settle(job, JobAction::Release, |target| target.delay = Some(Span(500)))
             }
             Some(job) if self.random.chance(50) => self.revoke(job),
+            Some(job) if self.has_concurrency && self.random.chance(80) => {
+                let action = self.random.one_of(&[JobAction::Cancel, JobAction::Delete]);
+                self.settle(job, action, |_| {})
+            }
             Some(job) => self.advance(job),
         }
     }

@@ -120,13 +120,15 @@ impl World {
             per: Span::seconds(self.random.one_of(&[1, 2, 4])),
             per_group: self.random.chance(500),
             count_resumes: self.random.chance(500),
+            ..LimitSettings::UNLIMITED
         };
         let kept = self.stored.limit(name).filter(|_| self.random.chance(600));
-        self.put_limit(name, LimitSettings { max: drawn.max, ..kept.unwrap_or(drawn) })
+        let settings = self.draw_concurrency(name, LimitSettings { max: drawn.max, ..kept.unwrap_or(drawn) });
+        self.put_limit(name, settings)
     }
 
     pub(super) fn put_limit(&mut self, name: &str, settings: LimitSettings) -> Verdict {
-        self.perform(JobCommand::PutLimit(name.into(), settings))?;
+        self.perform(JobCommand::PutLimit(name.into(), settings.into()))?;
         demand!(self.stored.limit(name) == Some(settings), "{name} is not stored with {settings:?}");
         Ok(())
     }

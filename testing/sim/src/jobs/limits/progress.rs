@@ -68,6 +68,7 @@ impl World {
             (self.holds.cover(job, limit.map(|(name, _)| name), now), "waits for a hold"),
             (!self.has_worker(&job.queue), "waits for a worker"),
             (is_behind, "waits for a key"),
+            (self.stored.lacks_place(job), "waits for a place"),
             (self.stored.is_limited(job, now), "waits for a queue's rate"),
             (awaits_probe || is_recovering && active >= 2, "waits for a breaker"),
         ];
@@ -89,7 +90,7 @@ impl World {
         let lacks_room = |job: &&Job| {
             let limit = self.stored.limit_of(&job.queue);
             limit.is_some_and(|(name, limit)| {
-                self.windows.used(name, limit, job, now) + job.cost() > limit.max
+                limit.has_rate() && self.windows.used(name, limit, job, now) + job.cost() > limit.max
             })
         };
         let full: Vec<_> = startable.iter().copied().filter(lacks_room).map(window).collect();

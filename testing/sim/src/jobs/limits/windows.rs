@@ -65,6 +65,10 @@ impl Windows {
         for name in LIMITS {
             let Some((old, new)) = commit.before.limit(name).zip(commit.after.limit(name)) else { continue };
             let starts = self.0.entry(name).or_default();
+            if !old.has_rate() || !new.has_rate() {
+                starts.clear();
+                continue;
+            }
             starts.retain(|start| now.since(start.at) <= old.per.min(new.per).duration());
             let refunded = refunded_leases(
                 commit,

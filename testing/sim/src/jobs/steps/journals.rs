@@ -172,14 +172,15 @@ fn check_journal(job: &Job, steps: &[StepView]) -> Verdict {
         let open = steps.iter().map(|step| &step.row);
         let mut open =
             open.filter(|row| row.is_failure() || row.ended_at.is_none() || row.ended_at == row.deadline);
-        // A workflow's wait shows the deadline of the sleep that it races.
-        let races_sleep = job.row.workflow().is_some()
-            && awaited.kind == StepKind::Wait
-            && open.clone().any(|row| row.kind == StepKind::Sleep && row.deadline == awaited.deadline);
-        let is_open = open.any(|row| {
-            (row.kind, &row.name) == (awaited.kind, &awaited.name)
-                && (row.deadline == awaited.deadline || races_sleep)
+        let has_open_sleep = awaited.sleep.as_ref().is_none_or(|name| {
+            let ends_first = |deadline| deadline >= Some(job.row.start_at);
+            open.clone()
+                .any(|row| row.kind == StepKind::Sleep && row.name == *name && ends_first(row.deadline))
         });
+        let is_open = has_open_sleep
+            && open.any(|row| {
+                (row.kind, &row.name, row.deadline) == (awaited.kind, &awaited.name, awaited.deadline)
+            });
         demand!(is_open, "a job stays suspended although {awaited:?} has ended: {steps:?}");
     }
     Ok(())

@@ -1,45 +1,37 @@
-//! Named limits: sliding windows that several queues share, to which each start adds its job's cost.
+//! Named limits, which several queues share: a sliding window, to which each start adds its job's cost, and a concurrency.
 //!
 //! Invariant: a job starts only if its cost fits in its window, which the commit of its lease updates.
 
+mod concurrency;
 mod costs;
 mod delay;
 mod explain;
 mod gate;
 mod manage;
+mod settings;
 pub(crate) mod turns;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::concurrency::FreedGroups;
 pub(in crate::job) use self::costs::{check_cost, unknown_limit};
 pub(in crate::job) use self::explain::Rooms;
+use self::gate::Gate;
+pub use self::settings::{LimitChange, LimitSettings};
 use super::NO_GROUP;
 use super::window::Window;
 use crate::apply::{RuleResult, Stop};
 use crate::id::QueueNumber;
 use crate::job::model::row::is_default;
 use crate::job::transaction::{Job, Tally, Transaction};
-use crate::job::{JobKey, JobQueueRow, Span};
+use crate::job::{JobKey, JobQueueRow};
 use crate::planted;
 use crate::record::RecordKey;
 use crate::stamp::Stamp;
 use crate::state::{Core, Task};
 use crate::time::Timestamp;
-
-/// The settings of a named limit.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct LimitSettings {
-    /// The most that the jobs which start in any window may cost. Range: 1 to 10^12.
-    pub max: u64,
-    /// The length of the window. Range: 1 s to 31 days.
-    pub per: Span,
-    /// Whether each group has its own window. Jobs without a group then share one.
-    pub per_group: bool,
-    /// Whether it counts the runs that continue an attempt.
-    pub count_resumes: bool,
-}
 
 /// Identifies a stored limit in tasks and claims.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -75,6 +67,8 @@ pub struct LimitView {
     pub row: Arc<LimitRow>,
     /// The queues that use it, sorted by name.
     pub queues: Vec<Box<str>>,
+    /// The number of its queues' active jobs, and of their aborted handlers that are still stopping.
+    pub active: u64,
     /// The cost in its window, or in the fullest that was read.
     pub used: u64,
     /// The 10 fullest windows among those of up to 1,000 groups.
@@ -91,7 +85,7 @@ impl LimitRow {
     }
 
     pub(super) fn window(&self) -> Window {
-        let per = (!self.is_deleted).then_some(self.settings.per);
+        let per = (!self.is_deleted && self.settings.has_rate()).then_some(self.settings.per);
         Window { starts: self.key("starts/"), totals: self.key("rate/"), per }
     }
 
@@ -108,7 +102,7 @@ impl LimitRow {
 
     /// Returns the cost of a queued job's next start.
     pub(super) fn cost_of(&self, job: &Job) -> u64 {
-        if job.only_resumes() && !self.settings.count_resumes {
+        if !self.settings.has_rate() || job.only_resumes() && !self.settings.count_resumes {
             return 0;
         }
         let mut current = job.clone();
@@ -144,7 +138,7 @@ impl Core {
     }
 
     fn queues_of(&self, limit: &str) -> Vec<Arc<JobQueueRow>> {
-        self.jobs.queues.values().filter(|queue| queue.limit.as_deref() == Some(limit)).cloned().collect()
+        self.jobs.users_of(limit).filter_map(|queue| self.jobs.queues.get(&queue)).cloned().collect()
     }
 
     /// Runs one step of [`Task::Limit`], and sets its timer once nothing more is due.
@@ -155,10 +149,12 @@ impl Core {
         let queues = self.queues_of(&limit.name);
         let most = self.step_jobs().div_ceil(if limit.settings.per_group { queues.len().max(1) } else { 1 });
         let due_by = if limit.is_deleted { Timestamp::NEVER } else { stamp.now };
-        let (freed, ended, next_expiry) = self.maintain(stamp, |transaction| {
+        let groups_max = self.step_jobs().div_ceil(queues.len().max(1));
+        let (unparked, freed, ended, next_expiry) = self.maintain(stamp, |transaction| {
+            let unparked = transaction.unpark_noted_groups(&limit, &queues, groups_max)?;
             let freed = transaction.free_room(&limit, &queues, most)?;
             let ended = transaction.end_holds(limit.holds(), &queues, due_by)?;
-            Ok((freed, ended, transaction.next_expiry(&limit.window())?))
+            Ok((unparked, freed, ended, transaction.next_expiry(&limit.window())?))
         })?;
         freed.iter().for_each(|group| self.begin_round(number, group));
         let held_until = limit.held_until.filter(|until| *until > due_by);
@@ -166,7 +162,7 @@ impl Core {
             let held_groups = limit.held_groups.saturating_sub(ended.holds);
             self.store_limit(Arc::new(LimitRow { held_until, held_groups, ..LimitRow::clone(&limit) }));
         }
-        if freed.len() >= most || ended.next_at.is_some_and(|at| at <= due_by) {
+        if unparked >= groups_max || freed.len() >= most || ended.next_at.is_some_and(|at| at <= due_by) {
             return Err(Stop::Yield);
         }
         if limit.is_deleted {
@@ -199,13 +195,20 @@ impl Transaction<'_> {
         Ok(self.count(&limit.key("rate/").with(group))?.saturating_add(grouped?))
     }
 
-    fn limit_room(&mut self, limit: &LimitRow, group: &str) -> RuleResult<u64> {
-        Ok(limit.settings.max.saturating_sub(self.used(limit, group)?))
+    /// Counts the start of a job, given as it was before its lease, at each gate of its limit.
+    pub(super) fn count_in_limit(&mut self, job: &Job) -> RuleResult<()> {
+        let Some(limit) = self.limit_of(&job.queue) else { return Ok(()) };
+        self.turn.started += 1;
+        for gate in limit.gates(job) {
+            match gate {
+                Gate::Rate => self.count_cost(&limit, job)?,
+                Gate::Concurrency | Gate::GroupConcurrency => self.use_turn(&limit, gate, job, 1)?,
+            }
+        }
+        Ok(())
     }
 
-    /// Adds the cost of a job, given as it was before its lease, to its limit.
-    pub(super) fn count_cost(&mut self, job: &Job) -> RuleResult<()> {
-        let Some(limit) = self.limit_of(&job.queue) else { return Ok(()) };
+    fn count_cost(&mut self, limit: &LimitRow, job: &Job) -> RuleResult<()> {
         let group = job.group_or_none();
         let cost = limit.cost_of(job);
         if cost == 0 {
@@ -217,7 +220,7 @@ impl Transaction<'_> {
         }
         let until = self.add_start(&limit.window(), group, cost)?;
         self.tally(job.queue.queue, Tally::LimitUsedUntil(limit.number, until));
-        self.use_turn(&limit, job, cost)
+        self.use_turn(limit, Gate::Rate, job, cost)
     }
 
     /// Subtracts up to `most` entries of starts. Returns for each the group whose window has gained room.

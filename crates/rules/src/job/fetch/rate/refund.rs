@@ -35,11 +35,12 @@ impl Transaction<'_> {
     pub(in crate::job) fn note_start(&self, job: &Job, leased: &mut Job) {
         let time_in =
             |scope| job.counted_group(scope).map(|_| job.queue.window(scope).time_of_start(self.now));
-        let named = self.limit_of(&job.queue).map(|limit| CountedCost {
-            limit: limit.number,
-            at: limit.window().time_of_start(self.now),
-            cost: limit.cost_of(job),
-        });
+        let named =
+            self.limit_of(&job.queue).filter(|limit| limit.settings.has_rate()).map(|limit| CountedCost {
+                limit: limit.number,
+                at: limit.window().time_of_start(self.now),
+                cost: limit.cost_of(job),
+            });
         let counted = CountedStart { queue: time_in(Scope::Queue), group: time_in(Scope::Group), named };
         let counted = (!is_default(&counted)).then(|| Box::new(counted));
         if counted != leased.row.counted {

@@ -31,6 +31,11 @@ pub(crate) fn cause(why: &JobWhy) -> Option<Why> {
         ),
         JobWhy::GroupHeld(group, until) => because("group_held", format!("group {group} is held"))
             .until(Some(*until), "its jobs start again"),
+        JobWhy::LimitFull { limit, group, active, concurrency } => {
+            let name = format!("the limit {limit} of {concurrency} at a time{}", for_group(group.as_deref()));
+            let rest = if active < concurrency { ", and keeps the rest for a job that is ahead" } else { "" };
+            because("limit_full", format!("{name} has {active} active{rest}"))
+        }
         JobWhy::LimitHeld(limit, until) => because("limit_held", format!("the limit {limit} is held"))
             .until(Some(*until), "jobs start again"),
         JobWhy::LimitReached { limit, settings: LimitSettings { max, per, .. }, group, used, cost } => {

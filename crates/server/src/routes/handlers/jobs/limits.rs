@@ -13,7 +13,7 @@ use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target, check_no_fields};
 use crate::routes::convert::job_input;
-use crate::routes::convert::limit::{limit, read_settings};
+use crate::routes::convert::limit::{limit, read_change};
 use crate::routes::handlers::{json, respond};
 
 fn limit_of(target: &Target<'_>) -> Result<Box<str>, ApiError> {
@@ -31,8 +31,8 @@ pub(crate) async fn set(
     body: Body,
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
-    let settings = read_settings(&request::SET.parse(&body)?);
-    show(app, target, requests::put_limit(limit_of(target)?, settings)).await
+    let change = read_change(&request::SET.parse(&body)?, "")?;
+    show(app, target, requests::put_limit(limit_of(target)?, change)).await
 }
 
 pub(crate) async fn get(

@@ -90,8 +90,8 @@ async fn a_workflow_that_races_a_signal_against_a_sleep_is_waiting_until_that_en
     jobs.write(&job, json!({ "kind": "wait", "name": "approval", "order": 0 })).await;
     jobs.end_run("release", &job, json!({ "wait_for": [0, 1] })).await;
     let waiting = jobs.get(&job["id"]).await;
-    assert_eq!([&waiting["status"], &waiting["waiting_for"]["name"]], ["waiting", "approval"]);
-    assert_eq!(waiting["waiting_for"]["deadline"], waiting["start_at"]);
+    assert_eq!(waiting["status"], "waiting");
+    assert_eq!(waiting["waiting_for"], json!({ "kind": "wait", "name": "approval", "sleep": "deadline" }));
     jobs.pass(60).await;
     assert_eq!(jobs.get(&job["id"]).await["status"], "ready");
 }

@@ -73,11 +73,17 @@ impl Transaction<'_> {
         let jobs = self.first_ready_jobs(queue, JOBS_MAX)?.into_iter().chain(aside?);
         let mut excess = Excess::new();
         let needs = self.each(jobs, |transaction, job| {
-            let Some(JobWhy::LimitReached { used, cost, .. }) = transaction.job_gate_why(queue, &job)? else {
-                return Ok(None);
-            };
-            let group = limit.settings.per_group.then(|| job.group_or_none().into());
-            Ok(Some((group, (used + cost).saturating_sub(limit.settings.max))))
+            Ok(match transaction.job_gate_why(queue, &job)? {
+                Some(JobWhy::LimitReached { used, cost, .. }) => {
+                    let group = limit.settings.per_group.then(|| job.group_or_none().into());
+                    Some((group, (used + cost).saturating_sub(limit.settings.max)))
+                }
+                // No time is known at which a place frees, but a free one is kept for another queue only briefly.
+                Some(JobWhy::LimitFull { group, active, concurrency, .. }) if active < concurrency => {
+                    Some((group, 0))
+                }
+                _ => None,
+            })
         })?;
         // No job passes the first of its window that does not fit.
         needs.into_iter().flatten().for_each(|(group, cost)| _ = excess.entry(group).or_insert(cost));

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Included;
 
-use super::{LimitNumber, NO_GROUP};
+use super::gate::{Gate, place_window};
+use super::{LimitNumber, LimitRow, NO_GROUP};
 use crate::apply::RuleResult;
 use crate::job::limits::JOBS_MAX;
 use crate::job::transaction::{Job, Transaction};
@@ -43,20 +44,35 @@ impl Transaction<'_> {
             return Ok(Some(why));
         }
         let Some(limit) = self.limit_of(queue) else { return Ok(None) };
-        let group = limit.group_of(job);
+        let whys = self.each(limit.gates(job), |transaction, gate| transaction.why_at(&limit, gate, job))?;
+        // A gate that has no room explains more than one that keeps it for another job.
+        let has_room = |why: &JobWhy| match why {
+            JobWhy::LimitFull { active, concurrency, .. } => active < concurrency,
+            JobWhy::LimitReached { settings, used, cost, .. } => used + cost <= settings.max,
+            _ => false,
+        };
+        Ok(whys.into_iter().flatten().min_by_key(has_room))
+    }
+
+    fn why_at(&mut self, limit: &LimitRow, gate: Gate, job: &Job) -> RuleResult<Option<JobWhy>> {
+        let window = gate.window(limit, job);
         let turns = &self.core.jobs.turns;
-        let claims = turns.claims_for(limit.number, group, job.delivery.entered);
+        let claims = turns.claims_for(limit.number, &window, job.delivery.entered);
         let reserved =
-            claims.map(|(claimant, claim)| turns.reserved(limit.number, group, Some(claimant), &claim)).min();
-        let room = self.limit_room(&limit, group)?.saturating_sub(reserved.unwrap_or_default());
-        let used = self.used(&limit, group)?;
-        let cost = limit.cost_of(job);
-        Ok((cost > room).then(|| JobWhy::LimitReached {
-            limit: limit.name.clone(),
-            settings: limit.settings,
-            group: (group != NO_GROUP).then(|| group.into()),
-            used,
-            cost,
+            claims.map(|(claimant, claim)| turns.reserved(limit.number, &window, Some(claimant), &claim));
+        let reserved = reserved.min().unwrap_or_default();
+        let used = self.used_at(limit, gate, job)?;
+        let cost = gate.cost(limit, job);
+        if cost <= gate.max(limit).saturating_sub(used).saturating_sub(reserved) {
+            return Ok(None);
+        }
+        let name = limit.name.clone();
+        let group = job.row.group.as_ref().filter(|_| gate.is_per_group(limit)).map(|group| group.id.clone());
+        Ok(Some(match gate {
+            Gate::Rate => JobWhy::LimitReached { limit: name, settings: limit.settings, group, used, cost },
+            Gate::Concurrency | Gate::GroupConcurrency => {
+                JobWhy::LimitFull { limit: name, group, active: used, concurrency: gate.max(limit) }
+            }
         }))
     }
 
@@ -72,6 +88,7 @@ impl Transaction<'_> {
                 Some(why @ JobWhy::LimitReached { settings, .. }) if !settings.per_group => {
                     return Ok(Some(why));
                 }
+                Some(why @ JobWhy::LimitFull { group: None, .. }) => return Ok(Some(why)),
                 Some(why) => _ = first.get_or_insert(why),
                 None => return Ok(None),
             }
@@ -95,6 +112,11 @@ impl Transaction<'_> {
             return Ok(0);
         }
         let limit = self.limit_of(queue);
+        let places = limit.as_ref().map_or(u64::MAX, |limit| self.places_left(limit, rooms));
+        let most = most.min(places);
+        if most == 0 {
+            return Ok(0);
+        }
         let heads = self.first_ready_jobs(queue, JOBS_MAX)?;
         let mut lengths = self.each(&heads, |transaction, head| transaction.jobs_led_by(head))?;
         let unread = ready.saturating_sub(lengths.iter().sum());
@@ -112,23 +134,46 @@ impl Transaction<'_> {
                 continue;
             }
             let length = length.min(most - demand);
-            let Some(limit) = limit.as_ref().filter(|limit| limit.cost_of(head) > 0) else {
-                demand += length;
-                continue;
+            demand += match &limit {
+                Some(limit) => self.take_room(limit, head, length, rooms, &mut blocked)?,
+                None => length,
             };
-            let group = limit.group_of(head);
-            let cost = limit.cost_of(head);
-            let room = rooms.0.entry((limit.number, group.into())).or_insert(self.limit_room(limit, group)?);
-            let started = if blocked.contains(group) { 0 } else { length.min(*room / cost) };
-            // A job that does not fit keeps the later ones of its queue waiting.
-            blocked.extend((started < length).then_some(group));
-            *room -= started * cost;
-            demand += started;
         }
         let skips_resumes = limit.is_some_and(|limit| !limit.settings.count_resumes);
         let resumed =
             if skips_resumes && heads.len() == JOBS_MAX { self.count(&queue.resumed_count())? } else { 0 };
         Ok(demand.max(resumed).max(may_hide_jobs.into()).min(most))
+    }
+
+    fn places_left(&self, limit: &LimitRow, rooms: &Rooms) -> u64 {
+        let free = || Gate::Concurrency.max(limit).saturating_sub(self.core.active_under(limit));
+        rooms.0.get(&(limit.number, place_window(NO_GROUP).into())).copied().unwrap_or_else(free)
+    }
+
+    /// Returns how many of `wanted` jobs like `head` fit at every gate, and takes their costs from `rooms`.
+    fn take_room(
+        &mut self,
+        limit: &LimitRow,
+        head: &Job,
+        wanted: u64,
+        rooms: &mut Rooms,
+        blocked: &mut BTreeSet<Box<str>>,
+    ) -> RuleResult<u64> {
+        let mut started = wanted;
+        let mut needs = Vec::new();
+        for gate in limit.gates(head) {
+            let cost = gate.cost(limit, head);
+            let key = (limit.number, Box::from(gate.window(limit, head)));
+            let room = rooms.0.get(&key).map_or_else(|| self.room_at(limit, gate, head), |room| Ok(*room))?;
+            let Some(fitting) = room.checked_div(cost) else { continue };
+            let fitting = if blocked.contains(&key.1) { 0 } else { fitting };
+            // A job that does not fit keeps the later ones of its queue waiting.
+            blocked.extend((fitting < started).then(|| key.1.clone()));
+            started = started.min(fitting);
+            needs.push((key, room, cost));
+        }
+        rooms.0.extend(needs.into_iter().map(|(key, room, cost)| (key, room - started * cost)));
+        Ok(started)
     }
 
     fn has_follower(&mut self, head: &Job) -> RuleResult<bool> {

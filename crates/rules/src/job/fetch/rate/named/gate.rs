@@ -1,11 +1,93 @@
 //! Decides whether the hold of a job's group, its limit and the claims of others let a fetch start it.
 
+use std::borrow::Cow;
+
 use super::turns::{Change, Claim};
 use super::{LimitRow, NO_GROUP};
 use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Tally, Transaction};
-use crate::job::{Aside, JobQueueRow, JobWhy};
+use crate::job::{Aside, JobKey, JobQueueRow, JobWhy};
 use crate::planted;
+
+/// A part of a limit in which a job needs room.
+///
+/// A job passes them in this order. While it waits at one, it keeps its claims on the earlier ones and has none on the later
+/// ones, so two queues cannot wait for each other.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Gate {
+    GroupConcurrency,
+    Rate,
+    Concurrency,
+}
+
+/// Returns the name under which claims wait for the places of a group, or of the whole limit. No group has such a name.
+pub(super) fn place_window(group: &str) -> String {
+    format!("{}{group}", JobKey::SEPARATOR)
+}
+
+impl LimitRow {
+    /// Iterates over the gates at which a job needs room.
+    pub(super) fn gates(&self, job: &Job) -> impl Iterator<Item = Gate> + use<> {
+        let has_group_place = self.settings.group_concurrency.is_some() && job.row.group.is_some();
+        let gates = [
+            has_group_place.then_some(Gate::GroupConcurrency),
+            self.settings.has_rate().then_some(Gate::Rate),
+            self.settings.concurrency.map(|_| Gate::Concurrency),
+        ];
+        gates.into_iter().flatten()
+    }
+}
+
+impl Gate {
+    /// Returns the name under which a job's claims wait.
+    pub(super) fn window<'j>(self, limit: &LimitRow, job: &'j Job) -> Cow<'j, str> {
+        match self {
+            Self::GroupConcurrency => place_window(job.group_or_none()).into(),
+            Self::Rate => limit.group_of(job).into(),
+            Self::Concurrency => place_window(NO_GROUP).into(),
+        }
+    }
+
+    pub(super) fn cost(self, limit: &LimitRow, job: &Job) -> u64 {
+        if self == Self::Rate { limit.cost_of(job) } else { 1 }
+    }
+
+    pub(super) fn max(self, limit: &LimitRow) -> u64 {
+        match self {
+            Self::GroupConcurrency => limit.settings.group_concurrency.map_or(u64::MAX, u64::from),
+            Self::Rate => limit.settings.max,
+            Self::Concurrency => limit.settings.concurrency.map_or(u64::MAX, u64::from),
+        }
+    }
+
+    pub(super) fn is_per_group(self, limit: &LimitRow) -> bool {
+        self == Self::GroupConcurrency || self == Self::Rate && limit.settings.per_group
+    }
+
+    /// Returns the mark of the jobs that are parked at it.
+    fn aside(self) -> Option<Aside> {
+        match self {
+            Self::GroupConcurrency => Some(Aside::Place),
+            Self::Rate => Some(Aside::Room),
+            Self::Concurrency => None,
+        }
+    }
+
+    /// With a single window, a fetch stops at its first job that does not fit, so that job takes over the queue's claim.
+    fn is_for_another(self, claim: &Claim, limit: &LimitRow, job: &Job) -> bool {
+        self.is_per_group(limit) && claim.job.is_some_and(|order| order != job.delivery.entered)
+    }
+}
+
+/// A job's request for room at a gate.
+struct Bid<'j> {
+    window: Cow<'j, str>,
+    /// Its claim, unless its queue has one for a job that is ahead of it.
+    claim: Option<Claim>,
+    /// Whether the window has room for it, if the claims are ignored.
+    has_room: bool,
+    is_granted: bool,
+}
 
 impl JobQueueRow {
     /// Returns whether a named limit or the hold of a group can keep its jobs from starting.
@@ -35,17 +117,38 @@ impl Transaction<'_> {
             .map(|until| (JobWhy::GroupHeld(group.id.clone(), until), Aside::Hold)))
     }
 
+    /// Returns how much of a gate's maximum is taken in a job's window.
+    pub(super) fn used_at(&mut self, limit: &LimitRow, gate: Gate, job: &Job) -> RuleResult<u64> {
+        match (gate, &job.row.group) {
+            (Gate::GroupConcurrency, Some(group)) => {
+                let active = self.active_in_group(limit, job.queue.queue, group)?;
+                Ok(active + self.core.stopping_in_group(limit, group))
+            }
+            (Gate::GroupConcurrency, None) => Ok(0),
+            (Gate::Rate, _) => self.used(limit, limit.group_of(job)),
+            (Gate::Concurrency, _) if planted!(FetchForgetsItsPlaces) => Ok(self.core.active_under(limit)),
+            (Gate::Concurrency, _) => Ok(self.core.active_under(limit) + self.turn.started),
+        }
+    }
+
+    pub(super) fn room_at(&mut self, limit: &LimitRow, gate: Gate, job: &Job) -> RuleResult<u64> {
+        Ok(gate.max(limit).saturating_sub(self.used_at(limit, gate, job)?))
+    }
+
     /// Requests the entries that [`Self::stops_at_gate`] would read.
     pub(in crate::job) fn prefetch_gate(&mut self, job: &Job) {
         if job.queue.is_gated() {
             _ = self.barrier(&job.queue, job);
         }
         let Some(limit) = self.limit_of(&job.queue) else { return };
-        _ = self.count(&limit.window().totals.with(job.group_or_none()));
-        if self.limit_room(&limit, limit.group_of(job)).is_ok_and(|room| room < limit.cost_of(job))
-            && limit.settings.per_group
-        {
-            _ = self.can_park_for_room(job);
+        if limit.settings.has_rate() {
+            _ = self.count(&limit.window().totals.with(job.group_or_none()));
+        }
+        for gate in limit.gates(job).filter(|gate| *gate != Gate::Concurrency) {
+            let is_full = self.room_at(&limit, gate, job).is_ok_and(|room| room < gate.cost(&limit, job));
+            if is_full && gate.is_per_group(&limit) {
+                _ = self.can_park_for_room(job);
+            }
         }
     }
 
@@ -59,96 +162,140 @@ impl Transaction<'_> {
             return self.set_aside(job, aside).map(|_| true);
         }
         let Some(limit) = self.limit_of(&job.queue) else { return Ok(false) };
-        let group = limit.group_of(job);
-        let cost = limit.cost_of(job);
-        let room = self.limit_room(&limit, group)?;
-        let earlier = self.own_claim(&limit, group);
-        let is_second = is_for_another(&earlier, &limit, job) && earlier.priority >= job.delivery.priority;
-        let claim =
-            Claim { job: Some(job.delivery.entered), priority: job.delivery.priority, cost, ..earlier };
+        let mut granted = Vec::new();
+        for gate in limit.gates(job) {
+            let bid = self.bid(&limit, gate, job)?;
+            if bid.is_granted {
+                granted.push(bid);
+                continue;
+            }
+            // A job whose key is busy claims nothing, and is refused when it is saved.
+            if self.would_conflict(job, leased)? {
+                return Ok(false);
+            }
+            let is_parked = self.wait_for_room(&limit, gate, job, bid.has_room)?;
+            for earlier in granted.iter().filter(|_| !is_parked) {
+                self.note_claim(earlier, |claim| Claim { waits_for_rate: gate == Gate::Rate, ..claim });
+            }
+            self.note_claim(&bid, |claim| Claim { is_parked, ..claim });
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    fn bid<'j>(&mut self, limit: &LimitRow, gate: Gate, job: &'j Job) -> RuleResult<Bid<'j>> {
+        let window = gate.window(limit, job);
+        let cost = gate.cost(limit, job);
+        let room = self.room_at(limit, gate, job)?;
+        let earlier = self.own_claim(limit, &window);
+        let is_second =
+            gate.is_for_another(&earlier, limit, job) && earlier.priority >= job.delivery.priority;
+        let claim = Claim {
+            job: Some(job.delivery.entered),
+            priority: job.delivery.priority,
+            cost,
+            is_parked: false,
+            waits_for_rate: false,
+            skips_rate: gate == Gate::GroupConcurrency && limit.cost_of(job) == 0,
+            ..earlier
+        };
         let reserved_before =
-            |claim: Claim| self.core.jobs.turns.reserved(limit.number, group, self.turn.claimant, &claim);
+            |claim: Claim| self.core.jobs.turns.reserved(limit.number, &window, self.turn.claimant, &claim);
         let reserved = match is_second {
             _ if planted!(LimitClaimIgnored) => 0,
+            true if earlier.yields_to(&claim) => reserved_before(claim),
             true => {
                 reserved_before(Claim { ticket: Claim::LAST.ticket, ..claim }).saturating_add(earlier.cost)
             }
             false => reserved_before(claim),
         };
-        // A job whose key is busy claims nothing, and is refused when it is saved.
-        if cost <= room.saturating_sub(reserved) || self.would_conflict(job, leased)? {
-            return Ok(false);
-        }
-        let is_parked = self.wait_for_room(&limit, job, cost > room)?;
-        if !is_second {
-            let has_started = self.turn.changes.get(group).is_some_and(|change| change.has_started);
-            let claim = Some(Claim { is_parked, ..claim });
-            self.turn.changes.insert(group.into(), Change { claim, has_started, has_seen_job: true });
-        }
-        Ok(true)
+        Ok(Bid {
+            window,
+            claim: (!is_second && cost > 0).then_some(claim),
+            has_room: cost <= room,
+            is_granted: cost <= room.saturating_sub(reserved),
+        })
+    }
+
+    fn note_claim(&mut self, bid: &Bid<'_>, edit: impl FnOnce(Claim) -> Claim) {
+        let Some(claim) = bid.claim else { return };
+        let has_started = self.turn.changes.get(&*bid.window).is_some_and(|change| change.has_started);
+        let claim = Some(edit(claim));
+        self.turn.changes.insert((*bid.window).into(), Change { claim, has_started, has_seen_job: true });
     }
 
     /// Keeps fetches from stepping over all the jobs of a window. Returns whether the job has left the ready index.
-    fn wait_for_room(&mut self, limit: &LimitRow, job: &Job, needs_expiry: bool) -> RuleResult<bool> {
-        if !limit.settings.per_group {
-            self.turn.is_blocked = true;
-            return Ok(false);
+    fn wait_for_room(&mut self, limit: &LimitRow, gate: Gate, job: &Job, has_room: bool) -> RuleResult<bool> {
+        match (gate, &job.row.group) {
+            (Gate::Concurrency, _) => self.turn.is_full = true,
+            (Gate::Rate, _) if !limit.settings.per_group => self.turn.is_blocked = true,
+            (_, None) => _ = self.set_aside(job, Aside::Ungrouped)?,
+            (Gate::Rate, Some(_)) => return Ok(!has_room && self.set_aside(job, Aside::Room)?),
+            (Gate::GroupConcurrency, Some(group)) => {
+                // A handler that is still stopping does not count here, since a restart would forget it.
+                let is_full = self.active_in_group(limit, job.queue.queue, group)? >= gate.max(limit);
+                return Ok(is_full && self.set_aside(job, Aside::Place)?);
+            }
         }
-        if job.row.group.is_none() {
-            return self.set_aside(job, Aside::Ungrouped).map(|_| false);
-        }
-        Ok(needs_expiry && self.set_aside(job, Aside::Room)?)
+        Ok(false)
     }
 
     /// Returns whether the running fetch has to end, although it may have more candidates.
     pub(in crate::job) fn has_turn_ended(&self, queue: &JobQueueRow) -> bool {
         self.core.is_interrupted(&self.turn)
+            || self.turn.is_full
             || self.turn.is_blocked
                 && self.core.limit_of(queue).is_some_and(|limit| limit.settings.count_resumes)
     }
 
-    fn own_claim(&self, limit: &LimitRow, group: &str) -> Claim {
-        let stored = || self.core.jobs.turns.claim(limit.number, group, self.turn.claimant?);
-        self.turn.changes.get(group).map_or_else(stored, |change| change.claim).unwrap_or(Claim::LAST)
+    fn own_claim(&self, limit: &LimitRow, window: &str) -> Claim {
+        let stored = || self.core.jobs.turns.claim(limit.number, window, self.turn.claimant?);
+        self.turn.changes.get(window).map_or_else(stored, |change| change.claim).unwrap_or(Claim::LAST)
     }
 
-    /// Puts the running fetch's queue behind the others in a window, because it has started a job.
-    pub(super) fn use_turn(&mut self, limit: &LimitRow, job: &Job, cost: u64) -> RuleResult<()> {
-        let group = limit.group_of(job);
-        let earlier = self.own_claim(limit, group);
+    /// Puts the running fetch's queue behind the others at a gate, because it has started a job.
+    pub(super) fn use_turn(&mut self, limit: &LimitRow, gate: Gate, job: &Job, cost: u64) -> RuleResult<()> {
+        let window = gate.window(limit, job);
+        let earlier = self.own_claim(limit, &window);
         let taken = earlier.taken.saturating_add(cost);
-        let change = if is_for_another(&earlier, limit, job) {
-            let has_seen_job = self.turn.changes.get(group).is_some_and(|change| change.has_seen_job);
+        let change = if gate.is_for_another(&earlier, limit, job) {
+            let has_seen_job = self.turn.changes.get(&*window).is_some_and(|change| change.has_seen_job);
             Change { claim: Some(Claim { taken, ..earlier }), has_started: true, has_seen_job }
         } else {
-            let has_more = group == NO_GROUP || self.group_counts(job.queue.queue, group)?.ready > 0;
+            let has_more = match job.row.group.as_ref().filter(|_| gate.is_per_group(limit)) {
+                Some(group) => self.group_counts(job.queue.queue, &group.id)?.ready > 0,
+                None => true,
+            };
             let claim = has_more.then_some(Claim { priority: job.delivery.priority, taken, ..Claim::LAST });
             Change { claim, has_started: true, has_seen_job: false }
         };
-        self.turn.changes.insert(group.into(), change);
+        self.turn.changes.insert(window.into(), change);
         Ok(())
     }
 
     /// Makes the claims for a job follow a change to it.
     pub(in crate::job) fn follow_claims(&mut self, old: &Job, new: Option<&Job>) {
-        let Some(limit) = self.core.limit_of(&old.queue) else { return };
-        let group = limit.group_of(old);
-        let order = old.delivery.entered;
-        if self.core.jobs.turns.claims_for(limit.number, group, order).next().is_none() {
+        let core = self.core;
+        let turns = &core.jobs.turns;
+        let Some(limit) = core.limit_of(&old.queue).filter(|limit| turns.has_claims(limit.number)) else {
             return;
-        }
-        let is_same = |new: &&Job| {
-            new.is_due()
-                && matches!(new.aside(), None | Some(Aside::Room | Aside::Ungrouped))
-                && limit.group_of(new) == group
-                && limit.cost_of(new) == limit.cost_of(old)
         };
-        let is_parked = new.filter(is_same).map(|new| new.aside() == Some(Aside::Room));
-        self.tally(old.queue.queue, Tally::ClaimedJob(limit.number, group.into(), order, is_parked));
+        let order = old.delivery.entered;
+        for gate in limit.gates(old) {
+            let window = gate.window(limit, old);
+            if turns.claims_for(limit.number, &window, order).next().is_none() {
+                continue;
+            }
+            let is_same = |new: &&Job| {
+                new.is_due()
+                    && gate.window(limit, new) == window
+                    && gate.cost(limit, new) == gate.cost(limit, old)
+            };
+            let is_parked = new.filter(is_same).and_then(|new| match new.aside() {
+                None | Some(Aside::Ungrouped) => Some(false),
+                aside => (aside == gate.aside()).then_some(true),
+            });
+            self.tally(old.queue.queue, Tally::ClaimedJob(limit.number, window.into(), order, is_parked));
+        }
     }
-}
-
-/// With a single window, a fetch stops at its first job that does not fit, so that job takes over the queue's claim.
-fn is_for_another(claim: &Claim, limit: &LimitRow, job: &Job) -> bool {
-    limit.settings.per_group && claim.job.is_some_and(|order| order != job.delivery.entered)
 }

@@ -4,14 +4,13 @@ use std::cmp::Reverse;
 use std::ops::Bound::Included;
 use std::sync::Arc;
 
-use super::{LimitNumber, LimitRow, LimitSettings, LimitView, NO_GROUP};
+use super::{LimitChange, LimitNumber, LimitRow, LimitSettings, LimitView, NO_GROUP};
 use crate::apply::RuleResult;
-use crate::job::limits::{COST_MAX, JOBS_MAX, LIMITS_MAX, RATE_WINDOW_MAX};
-use crate::job::request::check::{check_name, check_span};
+use crate::id::QueueNumber;
+use crate::job::limits::{JOBS_MAX, LIMITS_MAX};
 use crate::job::transaction::Transaction;
-use crate::job::{JobOutcome, Span, StartTime};
+use crate::job::{JobOutcome, StartTime};
 use crate::outcome::Rejection;
-use crate::queue::create::check_range;
 use crate::record::RecordKey;
 use crate::stamp::Stamp;
 use crate::state::{Core, Task};
@@ -20,14 +19,6 @@ use crate::state::{Core, Task};
 const GROUPS_SHOWN: usize = 10;
 /// The most that a list reads, over all its limits.
 const GROUPS_LISTED: usize = 20_000;
-
-impl LimitSettings {
-    pub(in crate::job) fn check(self, name: &str) -> Result<(), Rejection> {
-        check_name("name", name)?;
-        check_range("max", self.max, 1, COST_MAX)?;
-        check_span("per", Some(self.per), Span::seconds(1), RATE_WINDOW_MAX)
-    }
-}
 
 impl Core {
     fn existing_limit(&self, name: &str) -> Result<Arc<LimitRow>, Rejection> {
@@ -71,9 +62,7 @@ impl Core {
         let has_new_settings = self.limit(&row.name).is_some_and(|old| old.settings != row.settings);
         for queue in self.queues_of(&row.name) {
             if has_new_settings {
-                self.edit_job_queue(queue.queue, |row| row.is_unparking = true);
-                self.tasks.add(Task::Rates(queue.queue));
-                self.drop_claims(queue.queue);
+                self.reconsider_waits(queue.queue);
             }
             self.recheck_fetches(queue.queue);
         }
@@ -82,14 +71,22 @@ impl Core {
         self.jobs.limits.insert(row.name.clone(), row);
     }
 
+    /// Brings back all the jobs that a queue has parked, and ends its claims.
+    pub(super) fn reconsider_waits(&mut self, queue: QueueNumber) {
+        self.edit_job_queue(queue, |row| row.is_unparking = true);
+        self.tasks.add(Task::Rates(queue));
+        self.drop_claims(queue);
+    }
+
     pub(in crate::job) fn put_limit(
         &mut self,
         name: &str,
-        settings: LimitSettings,
+        change: LimitChange,
         stamp: &Stamp,
     ) -> RuleResult<JobOutcome> {
-        settings.check(name)?;
+        change.check(name)?;
         self.check_limit_count([name])?;
+        let settings = change.over(self.limit(name).map(|stored| stored.settings));
         let row = Arc::new(self.limit_with(name, settings));
         let outcome = self.rehearse(stamp, |transaction| transaction.limit_views(&[&row]))?;
         self.store_limit(row);
@@ -155,6 +152,7 @@ impl Transaction<'_> {
         Ok(LimitView {
             row: Arc::clone(row),
             queues,
+            active: self.core.active_under(row),
             used: groups.first().map_or(0, |(_, used)| *used).max(ungrouped?),
             groups,
             held_until: row.hold_after(self.now),

@@ -4,6 +4,8 @@
 //! claims ahead of theirs. Claims sort by priority, then by the cost started in this round, then by age. A round begins
 //! whenever room frees, so the oldest claim cannot starve, and a large fetch takes only its share of a burst.
 //!
+//! The places of a limit's concurrency, and those of each group, are windows too, in which every job costs 1.
+//!
 //! Claims are kept in memory, and last only while workers ask for jobs. Losing them changes nothing but the order.
 
 use std::cmp::Reverse;
@@ -55,12 +57,29 @@ pub(super) struct Claim {
     pub(super) ticket: u64,
     /// Whether its job is out of the ready index, where no fetch sees it.
     pub(super) is_parked: bool,
+    /// Whether it keeps a group's place while its job waits for the rate.
+    pub(super) waits_for_rate: bool,
+    /// Whether it is for a group's place, and its job needs nothing of the rate.
+    pub(super) skips_rate: bool,
 }
 
 impl Claim {
     /// The position of a claimant without a claim. It gets a ticket when it is stored.
-    pub(super) const LAST: Self =
-        Self { job: None, priority: 0, cost: 0, taken: 0, ticket: u64::MAX, is_parked: false };
+    pub(super) const LAST: Self = Self {
+        job: None,
+        priority: 0,
+        cost: 0,
+        taken: 0,
+        ticket: u64::MAX,
+        is_parked: false,
+        waits_for_rate: false,
+        skips_rate: false,
+    };
+
+    /// Returns whether it lets another pass, which would otherwise wait for a rate that does not apply to it.
+    pub(super) fn yields_to(&self, other: &Self) -> bool {
+        self.waits_for_rate && other.skips_rate
+    }
 
     fn rank(&self) -> impl Ord {
         (Reverse(self.priority), self.taken, self.ticket)
@@ -80,12 +99,16 @@ pub(super) struct Change {
 #[derive(Debug, Default)]
 pub(crate) struct Turn {
     pub(super) claimant: Option<Claimant>,
-    /// By group.
+    /// By window.
     pub(super) changes: BTreeMap<Box<str>, Change>,
     /// Whether its queue could start no job, whatever its limit's room.
     pub(in crate::job) is_closed: bool,
     /// Whether a job waits for the window that all the others need too.
     pub(in crate::job) is_blocked: bool,
+    /// Whether a job waits for a place of the whole limit, which even those that resume need.
+    pub(super) is_full: bool,
+    /// The number of jobs that it has started, which their queue's counters do not include yet.
+    pub(super) started: u64,
     /// The number of jobs that it has set aside, and of lanes that it has parked instead of starting their job.
     pub(in crate::job) set_aside: usize,
 }
@@ -117,6 +140,10 @@ impl Turns {
         claims.into_iter().flatten().map(|(claimant, claim)| (*claimant, *claim))
     }
 
+    pub(super) fn has_claims(&self, limit: LimitNumber) -> bool {
+        self.windows.contains_key(&limit)
+    }
+
     pub(super) fn claims_for(
         &self,
         limit: LimitNumber,
@@ -140,7 +167,10 @@ impl Turns {
     ) -> u64 {
         self.claims(limit, group)
             .filter(|(other, claim)| {
-                Some(*other) != claimant && claim.job != own.job && claim.rank() < own.rank()
+                Some(*other) != claimant
+                    && claim.job != own.job
+                    && claim.rank() < own.rank()
+                    && !claim.yields_to(own)
             })
             .map(|(_, claim)| claim.cost.max(own.taken.saturating_sub(claim.taken)))
             .fold(0, u64::saturating_add)

@@ -21,6 +21,8 @@ pub enum Aside {
     Cost(u64),
     /// Its group is held. Its lane waits behind it.
     Hold,
+    /// Its group has reached its limit's concurrency. Its lane waits behind it.
+    Place,
     /// Its group's window has no room for it. Its lane waits behind it.
     Room,
     /// The window of the jobs without a group was full, so it shares a lane with them.
@@ -64,7 +66,7 @@ impl Job {
         let prefix = match self.aside()? {
             Aside::Cost(cost) => jobs_of_cost(&self.queue, cost),
             Aside::Hold => held_jobs(&self.queue, self.group_or_none()),
-            Aside::Room => limited_jobs(&self.queue, self.group_or_none()),
+            Aside::Place | Aside::Room => limited_jobs(&self.queue, self.group_or_none()),
             Aside::Ungrouped => return None,
         };
         Some(prefix.at(self.delivery.entered))
@@ -80,9 +82,9 @@ impl Transaction<'_> {
     pub(in crate::job) fn set_aside(&mut self, job: &Job, aside: Aside) -> RuleResult<bool> {
         let is_useful = match aside {
             _ if !job.is_due() => false,
-            Aside::Hold | Aside::Room if job.queue.is_unparking => false,
+            Aside::Hold | Aside::Place | Aside::Room if job.queue.is_unparking => false,
             Aside::Cost(_) | Aside::Hold => true,
-            Aside::Room => self.can_park_for_room(job)?,
+            Aside::Place | Aside::Room => self.can_park_for_room(job)?,
             Aside::Ungrouped => job.lane().is_none() && !job.row.detached,
         };
         if is_useful {
@@ -140,7 +142,7 @@ impl Transaction<'_> {
         Ok(self.bring_back_each(queue, jobs)? + of_groups?)
     }
 
-    /// Brings back the jobs that wait for room in the windows of these groups.
+    /// Brings back the jobs that wait for a place, or for room in a window, in these groups.
     pub(in crate::job) fn bring_back_limited(
         &mut self,
         queue: &Arc<JobQueueRow>,

@@ -78,6 +78,7 @@ pub(super) fn search_of(
         queue,
         ids: body.get("ids").items().iter().filter_map(job_id).collect(),
         key: body.get("singleton_key").boxed(),
+        dedup_key: body.get("dedup_key").boxed(),
         group: body.get("group_id").boxed(),
         flow: job_id(body.get("flow_id")),
         batch: job_id(body.get("batch_id")),

@@ -1,0 +1,207 @@
+//! The concurrency of named limits.
+
+use millpond_test_wait::eventually_async;
+use serde_json::{Value, json};
+
+use super::{Jobs, assert_refused, field};
+
+/// Returns a server whose queues `q` and `r` share the limit `model`, with these settings.
+async fn sharing(settings: Value) -> Jobs {
+    let jobs = Jobs::sharing(json!({}), false).await;
+    jobs.put_model(settings).await.ok();
+    jobs
+}
+
+fn in_group(data: u32, group: &str) -> Value {
+    json!({ "data": data, "group": { "id": group } })
+}
+
+/// Returns the limits under which one job of a group fills the group.
+fn limits_of_one() -> [Value; 2] {
+    [json!({ "concurrency": 1 }), json!({ "group_concurrency": 1 })]
+}
+
+async fn concurrencies(jobs: &Jobs) -> Value {
+    let limit = jobs.model().await;
+    json!([limit["concurrency"], limit["group_concurrency"]])
+}
+
+#[tokio::test]
+async fn queues_share_the_places_of_a_limit_and_of_each_group_across_a_restart() {
+    let jobs = sharing(json!({ "concurrency": 4, "group_concurrency": 1 })).await;
+    assert_eq!(jobs.start_in_r(&[in_group(0, "a")]).await, json!([0]));
+    let of_a = jobs.send(in_group(1, "a")).await;
+    assert_eq!(jobs.fetch().await, json!([]));
+    jobs.assert_held_back(&of_a, "limit_full", "the limit model of 1 at a time for group a has 1 active")
+        .await;
+
+    let jobs = jobs.restart(1).await;
+    let mut last = Value::Null;
+    for job in [in_group(2, "b"), json!({ "data": 3 }), json!({ "data": 4 }), json!({ "data": 5 })] {
+        last = jobs.send(job).await;
+    }
+    assert_eq!(jobs.fetch().await, json!([2, 3, 4]));
+    jobs.assert_held_back(&last, "limit_full", "the limit model of 4 at a time has 4 active").await;
+    let expected = json!({
+        "name": "model", "max": 1_000_000_000_000_u64, "per": "1s", "per_group": false, "count_resumes": true,
+        "concurrency": 4, "group_concurrency": 1, "active": 4, "queues": ["q", "r"], "used": 0,
+    });
+    assert_eq!(jobs.model().await, expected);
+}
+
+#[tokio::test]
+async fn every_end_of_an_attempt_gives_its_place_to_the_queue_that_has_waited() {
+    let ways =
+        ["complete", "fail", "release", "cancel", "delete", "purge", "time out", "detach", "delete queue"];
+    for (settings, way) in limits_of_one().iter().flat_map(|settings| ways.map(|way| (settings, way))) {
+        let jobs = sharing(settings.clone()).await;
+        let id = jobs.send(json!({ "data": 1, "group": { "id": "a" }, "expire_in": "2s" })).await;
+        assert_eq!(jobs.fetch().await, json!([1]));
+        assert_eq!(jobs.start_in_r(&[in_group(2, "a")]).await, json!([]));
+        let end = async {
+            match way {
+                "purge" => _ = jobs.call("purge", json!({ "states": ["active"] })).await.ok(),
+                "time out" => jobs.pass(3).await,
+                "detach" => _ = jobs.operate(json!({ "limit": null })).await,
+                "delete queue" => _ = jobs.server.delete("/v1/jobQueues/q?force=true").await.ok(),
+                verb => assert!(jobs.settle(verb, &id).await),
+            }
+        };
+        let (fetched, ()) = tokio::join!(jobs.call_on("r", "fetch", json!({ "wait": "20s" })), end);
+        assert_eq!(field(&fetched.ok()["jobs"], "data"), json!([2]), "{settings}, {way}");
+    }
+}
+
+#[tokio::test]
+async fn a_queue_that_frees_a_place_does_not_take_it_from_one_that_waits() {
+    for settings in limits_of_one() {
+        let jobs = sharing(settings).await;
+        let first = jobs.send(in_group(1, "a")).await;
+        jobs.send(in_group(2, "a")).await;
+        assert_eq!(jobs.start_in_r(&[]).await, json!([]));
+        assert_eq!(field(&jobs.call("fetch", json!({})).await.ok()["jobs"], "data"), json!([1]));
+        assert_eq!(jobs.start_in_r(&[in_group(3, "a")]).await, json!([]));
+        assert!(jobs.settle("complete", &first).await);
+        let refused = jobs.call("fetch", json!({ "include_limit_delay": true })).await.ok();
+        assert_eq!(refused, json!({ "jobs": [], "limit_delay": "0.250s" }));
+        assert_eq!(jobs.start_in_r(&[]).await, json!([3]));
+    }
+}
+
+#[tokio::test]
+async fn an_aborted_handler_keeps_its_place_until_it_stops_or_the_server_restarts() {
+    for (settings, restarts) in limits_of_one().iter().flat_map(|own| [(own, false), (own, true)]) {
+        let mut jobs = sharing(settings.clone()).await;
+        let id = jobs.send(in_group(1, "a")).await;
+        jobs.renew(&json!(0), json!([])).await;
+        jobs.fetch_as(1, 1, 1).await.ok();
+        assert_eq!(jobs.start_in_r(&[in_group(2, "a")]).await, json!([]));
+        assert!(jobs.settle("cancel", &id).await);
+        let number = jobs.renew(&json!(0), json!([])).await[0]["number"].take();
+        jobs.renew(&number, json!([id])).await;
+        assert_eq!(jobs.start_in_r(&[]).await, json!([]));
+        assert_eq!(jobs.model().await["active"], 1);
+        if restarts {
+            jobs = jobs.restart(1).await;
+        } else {
+            jobs.renew(&number, json!([])).await;
+        }
+        assert_eq!(jobs.start_in_r(&[]).await, json!([2]), "{settings}, {restarts}");
+    }
+}
+
+#[tokio::test]
+async fn a_job_that_waits_for_the_rate_keeps_its_groups_place_only_from_others_that_need_the_rate() {
+    let settings = json!({ "max": 1, "per": "100s", "count_resumes": false, "group_concurrency": 1 });
+    let jobs = sharing(settings).await;
+    let first = jobs.send(in_group(1, "a")).await;
+    assert_eq!(jobs.fetch().await, json!([1]));
+    assert!(jobs.settle("complete", &first).await);
+    jobs.send(in_group(2, "a")).await;
+    assert_eq!(jobs.fetch().await, json!([]));
+    let free = json!({ "data": 3, "group": { "id": "a" }, "cost": 0 });
+    assert_eq!(jobs.start_in_r(&[free]).await, json!([3]));
+    let active = json!({ "states": ["active"] });
+    jobs.call_on("r", "purge", active).await.ok();
+
+    assert_eq!(jobs.start_in_r(&[in_group(4, "a")]).await, json!([]));
+    let refused = jobs.call_on("r", "fetch", json!({ "include_limit_delay": true })).await.ok();
+    assert!(refused["limit_delay"].as_str().is_some_and(|delay| delay.starts_with("10")), "{refused}");
+}
+
+#[tokio::test]
+async fn the_jobs_of_many_groups_that_are_freed_at_once_start_after_a_restart() {
+    const GROUPS: u32 = 300;
+    let jobs = sharing(json!({ "group_concurrency": 1 })).await;
+    let each =
+        json!({ "jobs": (0..GROUPS).map(|group| in_group(group, &group.to_string())).collect::<Vec<_>>() });
+    let fetch_all = async |jobs: &Jobs, queue| {
+        let fetched = jobs.call_on(queue, "fetch", json!({ "max_jobs": GROUPS })).await.ok();
+        fetched["jobs"].as_array().expect("a list").len()
+    };
+    for (queue, started) in [("q", GROUPS as usize), ("r", 0)] {
+        jobs.call_on(queue, "send", each.clone()).await.ok();
+        assert_eq!(fetch_all(&jobs, queue).await, started);
+    }
+    jobs.call("purge", json!({ "states": ["active"] })).await.ok();
+    let jobs = jobs.restart(1).await;
+    let mut started = 0;
+    eventually_async("every group starts a job", async || {
+        started += fetch_all(&jobs, "r").await;
+        (started == GROUPS as usize).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn demand_shares_the_free_places_among_the_queues() {
+    let jobs = sharing(json!({ "concurrency": 4, "group_concurrency": 2 })).await;
+    assert_eq!(jobs.start_in_r(&[in_group(0, "a")]).await, json!([0]));
+    let waiting = [in_group(1, "a"), in_group(2, "a"), in_group(3, "a")];
+    jobs.call("send", json!({ "jobs": waiting })).await.ok();
+    jobs.call_on("r", "send", json!({ "jobs": [{}, {}, {}] })).await.ok();
+    for (queues, demand) in [("q", 1), ("r", 4), ("q,r", 4)] {
+        assert_eq!(
+            jobs.server.get(&format!("/v1/demand?queues={queues}")).await.ok()["demand"],
+            demand,
+            "{queues}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_omitted_concurrency_stays_and_null_clears_it() {
+    let jobs = sharing(json!({ "concurrency": 4, "group_concurrency": 2 })).await;
+    assert_eq!(jobs.put_model(json!({ "max": 5, "per": "1s" })).await.ok()["max"], 5);
+    assert_eq!(concurrencies(&jobs).await, json!([4, 2]));
+    let declare = async |mut limit: Value| {
+        limit["name"] = json!("model");
+        let queues = json!([{ "queue": "task", "options": { "limit": "model" } }]);
+        let body = json!({ "mode": "apply", "limits": [limit], "queues": queues });
+        let declared = jobs.server.post("/v1/jobs:declare", body).await.ok();
+        assert!(!declared.to_string().contains("overridden"), "{declared}");
+        concurrencies(&jobs).await
+    };
+    assert_eq!(declare(json!({ "max": 6, "per": "1s" })).await, json!([4, 2]));
+    assert_eq!(declare(json!({ "concurrency": 3, "group_concurrency": null })).await, json!([3, null]));
+    assert_eq!(declare(json!({ "max": 7, "per": "1s" })).await, json!([3, null]));
+    assert_eq!(declare(json!({ "max": 7, "per": "1s", "concurrency": null })).await, json!([null, null]));
+}
+
+#[tokio::test]
+async fn a_limit_needs_a_whole_rate_or_a_concurrency() {
+    let jobs = sharing(json!({ "concurrency": 4 })).await;
+    for (settings, field) in [
+        (json!({}), "max"),
+        (json!({ "concurrency": null }), "max"),
+        (json!({ "concurrency": 1, "max": 5 }), "per"),
+        (json!({ "concurrency": 1, "per_group": true }), "max"),
+        (json!({ "concurrency": 0 }), "concurrency"),
+        (json!({ "group_concurrency": 1_000_001 }), "group_concurrency"),
+    ] {
+        assert_refused(&jobs.put_model(settings).await, field);
+    }
+    let body = json!({ "mode": "apply", "limits": [{ "name": "model" }], "queues": [] });
+    assert_refused(&jobs.server.post("/v1/jobs:declare", body).await, "limits[0].max");
+    assert_eq!(concurrencies(&jobs).await, json!([4, null]));
+}
