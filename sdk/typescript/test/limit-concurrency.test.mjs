@@ -7,7 +7,7 @@ import { SnoozeError, TerminalError } from 'millpond'
 import { Millpond as EdgeMillpond } from 'millpond/edge'
 
 import { useApps, work } from './support/apps.mjs'
-import { withResolvers } from './support/wait.mjs'
+import { eventually, withResolvers } from './support/wait.mjs'
 
 const { fixture, newApp, newName, proxiedApp } = useApps()
 const HOUR_MS = 3_600_000
@@ -129,6 +129,70 @@ test('a drain waits for the turn of a worker that has gone', async (t) => {
   await work(app, { drain: true })
   assert.equal(await job.result({ timeoutMs: 0 }), 'ran')
   assert.equal((await unworked.get()).state, 'created')
+})
+
+/** Returns job queues that share a new limit, each with `count` jobs. */
+async function limitedQueues(app, options, ...counts) {
+  const limit = app.limit(newName(), options)
+  await limit.ensure()
+  const queues = counts.map(() => app.jobQueue(newName()))
+  for (const [index, queue] of queues.entries()) {
+    await queue.ensure({ limit: limit.name })
+    await queue.sendAll(Array.from({ length: counts[index] }, () => ({ data: 1 })))
+  }
+  return queues
+}
+
+const readyIn = async (queue) => (await queue.get()).status.readyCount
+
+describe('a drain of a job queue', { concurrency: true }, () => {
+  const drain = { drain: true }
+
+  for (const options of [drain, { ...drain, maxMs: HOUR_MS }]) {
+    test(`shares one place with another drain, given ${Object.keys(options)}`, async (t) => {
+      const [a, b] = await limitedQueues(newApp(t), { concurrency: 1 }, 10, 10)
+      let count = 0
+      await Promise.all([
+        a.work(() => void count++, options),
+        b.workBatches((jobs) => void (count += jobs.length), { ...options, batchSize: 2 })
+      ])
+      assert.equal(count, 20)
+    })
+  }
+
+  test('waits for a handler of its own client only with a job that could start', async (t) => {
+    const { app, proxy } = await proxiedApp(t)
+    const [busy, empty, paused, waiting] = await limitedQueues(app, { concurrency: 1 }, 1, 0, 1, 1)
+    const [started, gate] = [withResolvers(), withResolvers()]
+    await busy.work(() => (started.resolve(), gate.promise))
+    await started.promise
+    await paused.pause()
+    for (const queue of [empty, paused]) await queue.work(() => {}, drain)
+    const elsewhere = newApp(t).jobQueue(waiting.name)
+    await elsewhere.work(() => {}, drain)
+    assert.equal(await readyIn(elsewhere), 1)
+
+    const draining = waiting.work(() => {}, drain)
+    const reads = () => proxy.requests.filter(({ url }) => url.endsWith(`/jobQueues/${waiting.name}`))
+    await eventually('it keeps checking', () => reads().length >= 3)
+    gate.resolve()
+    await draining
+    assert.equal(await readyIn(waiting), 0)
+  })
+
+  for (const [name, options, refused] of [
+    ['with only a rate', {}],
+    ['if it may not read its queue', { concurrency: 1 }, /jobQueues\/[\w-]+$/],
+    ['if it may not read its limit', { concurrency: 1 }, /limits\//]
+  ]) {
+    test(`does not wait ${name}`, async (t) => {
+      const { app, proxy } = await proxiedApp(t)
+      const [queue] = await limitedQueues(app, { max: 1, perMs: 1000, ...options }, 2)
+      proxy.refuse = ({ url }) => refused?.test(url) && 403
+      await queue.work(() => {}, drain)
+      assert.ok(!proxy.requests.some(({ body }) => body.includes('include_limit_delay')))
+    })
+  }
 })
 
 describe('a drain under a rate', { concurrency: true }, () => {

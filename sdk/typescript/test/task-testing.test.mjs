@@ -43,6 +43,28 @@ test("drain works the application's tasks, and never on its own store", async (t
   assert.ok(!existsSync(dataDir))
 })
 
+test("drain emits started for a workflow's first and resumed runs, but not for its replays", async (t) => {
+  const server = await TestServer.start()
+  t.after(() => server.stop())
+  let [runs, starts] = [0, 0]
+  const workflow = server.client.workflow('replayed', async (_, job) => {
+    runs++
+    await job.step('first', () => 1)
+    await job.step('second', () => 2)
+    await job.receiveSignal('go')
+    await job.step('third', () => 3)
+  })
+  workflow.on('started', () => starts++)
+  const handle = await workflow.enqueue()
+  await server.drain()
+  assert.equal(starts, 1)
+  await workflow.queue.sendSignal(handle.id, 'go')
+  await server.drain()
+  assert.equal((await handle.get()).state, 'completed')
+  assert.equal(starts, 2)
+  assert.ok(runs > starts)
+})
+
 test('on PostgreSQL, jobs follow their transaction, and each schema is dropped', async (t) => {
   const postgres = await startPostgres()
   const db = new pg.Client(postgres.url)

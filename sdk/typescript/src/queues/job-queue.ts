@@ -23,7 +23,9 @@ import type {
   Waits
 } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
+import type { WorkerKind } from '../worker/attempt.js'
 import type { Session } from '../worker/session.js'
+import { sharesConcurrency } from '../worker/shared-limit.js'
 import { classesOf } from '../worker/steps/checks.js'
 import { sendRepair, sendSignal } from '../worker/steps/requests.js'
 import type { ErrorClass } from '../worker/steps/types.js'
@@ -170,7 +172,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
       steps.configure(settings)
       return handler(job, context)
     })
-    return Worker.start(this.#session, this.name, kind, { ...options, batchSize: 1 })
+    return this.#startWorker(kind, { ...options, batchSize: 1 })
   }
 
   /** Starts a worker that calls `handler` with up to `batchSize` jobs. */
@@ -179,7 +181,14 @@ export class JobQueue<Data = unknown, Output = unknown> {
     options: BatchWorkerOptions
   ): Promise<Worker> {
     refuseUnknown(options, [...WORKER_OPTIONS, 'batchSize'])
-    return Worker.start(this.#session, this.name, batchKind(this.#session, handler), options)
+    return this.#startWorker(batchKind(this.#session, handler), options)
+  }
+
+  #startWorker(kind: WorkerKind<T.ActiveJob>, options: BatchWorkerOptions): Promise<Worker> {
+    return Worker.start(this.#session, this.name, kind, {
+      ...options,
+      sharesConcurrency: (stopping) => sharesConcurrency(this.#connection, this.name, stopping)
+    })
   }
 
   /** Leases jobs. Complete, fail or release each one before it expires. */

@@ -17,13 +17,15 @@ const delayedStarts = new WeakMap<ActiveJob, Promise<void>>()
 /** The last run of each job that has had a `started` event, until it is settled and announced. */
 const lastRuns = new Map<string, { lease: Lease<ActiveJob>; settled: Promise<void> }>()
 
-/** Emits `started` for each job of a handler's call. */
+/** Emits `started` for each job of a handler's call, unless a test only replays it. */
 export function announceStart({ owner, settled }: Attempt<ActiveJob>, leases: Lease<ActiveJob>[]): void {
-  const { listeners } = owner.session
+  const { listeners, replays } = owner.session
+  const isReplay = replays.size > 0 && leases.some(({ job }) => replays.delete(job.id))
   if (!listeners.has('started', owner.queue)) return
   for (const lease of leases) {
     const { job } = lease
     const emit = () => {
+      if (isReplay) return
       const running = listeners.emit('started', { job }, owner.report)
       if (running) owner.loop?.onListening(running)
     }

@@ -9,7 +9,8 @@ import { clearTimeout, now, setTimer, sleep, TIMER_MAX_MS, until, untilAborted }
 import { checkBoolean, checkInteger, MillpondError } from '../base/errors.js'
 import { isTransient, type RequestOptions } from '../http/connection.js'
 import { isOutage, isProxyPage, pauseBeforeRetry, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
-import type { Session } from './session.js'
+import type { Peer, Session } from './session.js'
+import { competitorsOf } from './shared-limit.js'
 
 const IDLE_CHECK_INTERVAL_MS = 20
 /** How often a drain that waits for a rate limit asks again, since the job can be cancelled or the limit raised. */
@@ -21,6 +22,8 @@ const LIMIT_CHECK_INTERVAL_MS = 1000
 const TURN_DELAY_MAX_MS = 1500
 /** How long such a drain waits without progress. The turn of a worker that has gone lasts 5 s. */
 const TURN_WAIT_MAX_MS = 6000
+/** How often a drain asks again while another worker of its client fills its limit. */
+const PEER_CHECK_INTERVAL_MS = 250
 /** How long a drain waits for the server. A takeover by another server is much shorter. */
 const DRAIN_OUTAGE_MAX_MS = 60_000
 /** Network errors, and the SQLSTATEs of a database that is full, stopping or starting. */
@@ -44,12 +47,12 @@ export interface RunLimits {
 }
 
 /** @internal What a drain needs from a worker. */
-export interface DrainedWorker {
+export interface DrainedWorker extends Peer {
   /** Whether it has no job, and no fetch is due. */
   readonly isIdle: boolean
   readonly isHandling: boolean
-  /** Increases with each fetch that may have leased a job. */
-  readonly activity: number
+  /** Whether it may wait for a limit: its run has a deadline, or its limit may have a concurrency. */
+  readonly needsLimitDelay: boolean
   /** When a rate limit may admit a ready job, as of the last recheck, or infinity. */
   readonly admissionAt: number
   /** Makes a fetch due. */
@@ -188,18 +191,58 @@ export class BoundedRun {
     const { signal } = this.#ended
     this.#workers = workers
     let idle: { activity: number; since: number } | undefined
+    /** The workers' activity when they were last found not to wait for a peer. */
+    let clearedAt: number | undefined
     while (!signal.aborted) {
       // Only fetches that begin after the wait has passed may end it, however late the responses of earlier ones are.
       const askedAt = now()
+      const busyQueues = this.#observePeers(workers)
       await this.#untilNoneCanStart(workers, subject)
       const activity = activityOf(workers)
       if (idle?.activity !== activity) idle = { activity, since: now() }
       const admissionAt = Math.min(...workers.map((worker) => worker.admissionAt))
-      if (admissionAt >= (this.#deadline ?? Infinity)) break
-      if (!this.hasDeadline && askedAt >= idle.since + TURN_WAIT_MAX_MS) break
-      await sleep(Math.min(Math.max(admissionAt - now(), IDLE_CHECK_INTERVAL_MS), LIMIT_CHECK_INTERVAL_MS), signal)
+      const hasWaitedEnough = !this.hasDeadline && askedAt >= idle.since + TURN_WAIT_MAX_MS
+      if (admissionAt < (this.#deadline ?? Infinity) && !hasWaitedEnough) {
+        await sleep(Math.min(Math.max(admissionAt - now(), IDLE_CHECK_INTERVAL_MS), LIMIT_CHECK_INTERVAL_MS), signal)
+        continue
+      }
+      if (clearedAt === activity) break
+      const limited = workers.filter(({ needsLimitDelay }) => needsLimitDelay)
+      const busy = limited.length > 0 ? await busyQueues() : []
+      if (busy.length === 0) break
+      if (await this.#competeWith(limited, busy)) {
+        idle = undefined
+        await sleep(PEER_CHECK_INTERVAL_MS, signal)
+      } else {
+        // A fetch can have leased a job during the reads, so one more pass follows.
+        clearedAt = activity
+      }
     }
     this.#ended.abort()
+  }
+
+  /** The result returns the queues in which the client's other workers have held a job since this call. */
+  #observePeers(workers: readonly Peer[]): () => Promise<string[]> {
+    const { signal } = this.#ended
+    const others = () => [...this.#session.peers].filter((peer) => !workers.includes(peer))
+    const before = new Map(others().map((peer) => [peer, { activity: peer.activity, heldJobs: peer.holdsJobs }]))
+    const wasBusy = (peer: Peer) => {
+      const { activity = 0, heldJobs = false } = before.get(peer) ?? {}
+      return heldJobs || peer.holdsJobs || peer.activity !== activity
+    }
+    return async () => {
+      const peers = [...new Set([...before.keys(), ...others()])]
+      // A fetch in flight may have taken the place.
+      const isUndecided = (peer: Peer) => peer.isFetching && !wasBusy(peer)
+      while (!signal.aborted && peers.some(isUndecided)) await sleep(IDLE_CHECK_INTERVAL_MS, signal)
+      return peers.filter(wasBusy).map(({ queue }) => queue)
+    }
+  }
+
+  /** Returns whether ready jobs of the workers wait for a concurrency that they share with one of `queues`. */
+  async #competeWith(workers: readonly Peer[], queues: string[]): Promise<boolean> {
+    const reads = workers.map(({ queue }) => competitorsOf(this.#session.connection, queue, this.#ended.signal))
+    return (await Promise.all(reads)).flat().some((queue) => queues.includes(queue))
   }
 
   async #untilNoneCanStart(workers: readonly DrainedWorker[], subject: Subject): Promise<void> {

@@ -37,6 +37,15 @@ export interface RunningLease {
   giveUp(): void
 }
 
+/** What a drain needs from any worker of its client, which may hold a place in the same named limit. */
+export interface Peer {
+  readonly queue: string
+  readonly holdsJobs: boolean
+  readonly isFetching: boolean
+  /** Increases with each fetch that may have leased a job. */
+  readonly activity: number
+}
+
 export class Session {
   readonly connection: Connection
   readonly batcher: JobBatcher
@@ -47,6 +56,10 @@ export class Session {
   readonly middleware = new Chains()
   readonly listeners = new Listeners()
   readonly workers = new Set<{ stop(options?: { timeoutMs?: number }): Promise<void> }>()
+  /** The same workers, as a drain sees them. */
+  readonly peers = new Set<Peer>()
+  /** The IDs of the jobs that a test has released only to replay them. */
+  readonly replays = new Set<string>()
   /** The leases of running attempts, by job ID. */
   readonly leases = new TransientMap<string, RunningLease>()
   readonly #queuesWithIgnoredResult = new Set<string>()

@@ -71,13 +71,13 @@ export interface StopOptions {
   timeoutMs?: number
 }
 
-/** @internal What the workers of tasks add. */
+/** @internal What the SDK adds to the options of a worker. */
 export interface Supervision {
   run?: BoundedRun
   vitals?: Vitals
   cap?: Cap
   /** Returns whether its named limit may have a concurrency. A drain then waits for its turn, even without `maxMs`. */
-  sharesConcurrency?: () => Promise<boolean>
+  sharesConcurrency?: (stopping: AbortSignal) => Promise<boolean>
   /** Returns the workflow whose jobs it can run, which a reload can change. */
   workflow?: () => WorkflowVersion | undefined
 }
@@ -210,6 +210,7 @@ export class Worker {
     const stop = () => void this.stop()
     signal?.addEventListener('abort', stop)
     session.workers.add(this)
+    session.peers.add(this)
     const retained = kind.blocking?.thread.retain()
     const prepared = run
       ? Promise.all([retained, run.waitForServer(this.#stopping.signal, this.#owner.report)])
@@ -222,14 +223,35 @@ export class Worker {
     this.stopped = Promise.race([drained, new Promise<void>((resolve) => (this.#giveUp = resolve))]).finally(() => {
       signal?.removeEventListener('abort', stop)
       session.workers.delete(this)
+      session.peers.delete(this)
       void retained?.then((release) => release())
     })
   }
 
   /** @internal */
+  get queue(): string {
+    return this.#owner.queue
+  }
+
+  /** @internal */
+  get holdsJobs(): boolean {
+    return this.#attempts.size + this.#outlived.size > 0
+  }
+
+  /** @internal A long poll does not count. */
+  get isFetching(): boolean {
+    return this.#overtaking.size > 0 && !this.#watch.needsLongPoll
+  }
+
+  /** @internal */
+  get needsLimitDelay(): boolean {
+    return this.#needsLimitDelay
+  }
+
+  /** @internal */
   get isIdle(): boolean {
-    const holdsJobs = this.#attempts.size + this.#outlived.size + this.#listening.size > 0
-    return !holdsJobs && !this.#backlog && this.#rechecksDone === this.#rechecksAsked
+    const isBusy = this.holdsJobs || this.#listening.size > 0
+    return !isBusy && !this.#backlog && this.#rechecksDone === this.#rechecksAsked
   }
 
   /** @internal */
@@ -312,7 +334,7 @@ export class Worker {
    * the worker has no slot yet, and so asks for no job.
    */
   async #fetchFirst(sharesConcurrency?: Supervision['sharesConcurrency']): Promise<void> {
-    if (this.#boundedRun && sharesConcurrency) this.#needsLimitDelay ||= await sharesConcurrency()
+    if (this.#boundedRun && sharesConcurrency) this.#needsLimitDelay ||= await sharesConcurrency(this.#stopping.signal)
     try {
       await this.#fetch(false)
     } catch (error) {

@@ -179,6 +179,10 @@ export class LeaseJournal implements Journal {
     if (hold) this.#attempt.addHold({ job: this.job, hold, delayMs: error.delayMs })
   }
 
+  noteReplay(): void {
+    this.#session.replays.add(this.job.id)
+  }
+
   undecide(): void {
     this.#attempt.undecide()
   }

@@ -466,6 +466,7 @@ export class StepRunner {
     suspension.close()
     this.#state = { name: 'suspended', suspension }
     this.journal.decide(suspension.reason, {})
+    this.journal.noteReplay?.()
   }
 
   #suspend(resumeAfterMs?: number): void {
@@ -481,6 +482,7 @@ export class StepRunner {
     if (snooze) this.journal.decide(snooze)
     else if (this.#declined.size > 0) this.journal.decide(reason, {})
     else this.journal.decide(reason, { waitFor, resumeAfterMs })
+    if (this.#declined.size > 0 && !snooze && this.rules.mustReplay) this.journal.noteReplay?.()
     if (this.#declined.size > 0) suspension.close()
     if (this.#declined.size > 0 && unwinds) ignoreUnhandledSuspensions()
     for (const call of [...unwound, ...parked.filter(({ unwinds }) => unwinds)]) call.reject(reason)

@@ -160,6 +160,8 @@ export interface Journal {
   blame?(reason: unknown, stepFailure: StepFailure): void
   /** If `error` is a snooze that also holds other jobs back, stores that hold however the attempt ends. */
   keepHold?(error: unknown): void
+  /** Notes that the job is released only because a test replays it. */
+  noteReplay?(): void
   /** Undoes `decide`, so that the handler's own error settles the job. */
   undecide(): void
   /** Aborts the handler's signal. */
