@@ -100,6 +100,7 @@ impl Transaction<'_> {
         if let Some(job) = self.lease_or_probe(queue, candidate, fetch, why, probed)? {
             return Ok(Some(job));
         }
+        self.give_up_place(queue, candidate)?;
         let next = self.overtaking(queue, candidate)?;
         next.map_or(Ok(None), |next| self.lease_or_probe(queue, next, fetch, why, probed))
     }

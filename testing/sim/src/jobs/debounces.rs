@@ -81,7 +81,7 @@ impl Job {
         Some(self.data()) == send.data.as_deref().map(str::as_bytes)
     }
 
-    fn is_refused(&self) -> bool {
+    pub(super) fn is_refused(&self) -> bool {
         self.delivery.dead_letter.as_ref().is_some_and(|own| own.reason == DeadReason::Refused)
     }
 }

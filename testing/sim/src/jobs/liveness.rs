@@ -135,7 +135,9 @@ impl World {
             self.stored.jobs.values().filter(|job| is_checked(job) && !self.stored.keeps_member(job));
         let is_deleted_later = |job: &Job| {
             let settings = &job.row.settings;
-            let if_failed = settings.delete_failed_after.filter(|_| job.state() != JobState::Completed);
+            let is_routine =
+                job.state() == JobState::Completed || job.is_refused() || job.row.gave_way_to.is_some();
+            let if_failed = settings.delete_failed_after.filter(|_| !is_routine);
             if_failed.unwrap_or(settings.delete_after) != Span::ZERO
         };
         let kept = jobs.find(|job| is_deleted_later(job) && !is_needed(job));

@@ -43,7 +43,14 @@ fn limits_and_breakers_keep_their_guarantees_under_faults() {
 
 #[test]
 fn seeds_with_rare_interleavings_of_limits_pass() {
-    assert_cases_pass(run_limits, &[(257, "one commit refunds a timeout and cancels the job")]);
+    assert_cases_pass(
+        run_limits,
+        &[
+            (61, "a fair queue stops at the rate before it reaches the job that has claimed a group's place"),
+            (176, "a costly job waits for its group's rate and place in turn"),
+            (257, "one commit refunds a timeout and cancels the job"),
+        ],
+    );
 }
 
 #[test]

@@ -203,7 +203,7 @@ impl Transaction<'_> {
             job.edit().ended_before = true;
         }
         job.end_resumption();
-        let expires_at = self.clean_up_time(job, state);
+        let expires_at = self.clean_up_time(job, state, reason);
         let queue = || self.core.name_of(job.queue.queue);
         job.delivery.dead_letter =
             reason.map(|reason| Box::new(DeadLetter { at: self.now, reason, queue: queue() }));
@@ -213,9 +213,12 @@ impl Transaction<'_> {
     }
 
     /// Returns when a job that finishes now is deleted, unless its children still need it then.
-    fn clean_up_time(&self, job: &Job, state: DeliveryState) -> Timestamp {
+    fn clean_up_time(&self, job: &Job, state: DeliveryState, reason: Option<DeadReason>) -> Timestamp {
         let settings = &job.row.settings;
-        let if_failed = settings.delete_failed_after.filter(|_| state != DeliveryState::Completed);
+        // Duplicates and debounced jobs are stored as cancelled in ordinary use, and need nobody's attention.
+        let is_routine =
+            reason.is_none_or(|reason| reason == DeadReason::Refused) || job.row.gave_way_to.is_some();
+        let if_failed = settings.delete_failed_after.filter(|_| !is_routine);
         let mut keep = if_failed.unwrap_or(settings.delete_after);
         if keep == Span::ZERO {
             return Timestamp::NEVER;

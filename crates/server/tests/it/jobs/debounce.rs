@@ -137,6 +137,17 @@ async fn a_send_supersedes_a_pending_retry_except_in_a_fifo_queue() {
 }
 
 #[tokio::test]
+async fn a_superseded_job_is_not_kept_as_a_failed_one_is() {
+    let retention = json!({ "retry_delay": "3600s", "delete_after": "60s", "delete_failed_after": "0s" });
+    let (jobs, first) = running(retention).await;
+    assert!(jobs.settle("fail", &first).await);
+    let second = jobs.send(version(2)).await;
+    assert_eq!(jobs.get(&first).await["state"], "cancelled");
+    jobs.pass(61).await;
+    assert_eq!(field(&jobs.all("q").await, "id"), json!([second]));
+}
+
+#[tokio::test]
 async fn a_job_with_steps_is_retried_before_the_next_version() {
     let (jobs, first) = running(json!({ "retry_delay": "60s" })).await;
     let generation = jobs.get(&first).await["lease_generation"].clone();

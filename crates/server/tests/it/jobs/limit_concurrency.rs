@@ -154,6 +154,22 @@ async fn the_jobs_of_many_groups_that_are_freed_at_once_start_after_a_restart() 
 }
 
 #[tokio::test]
+async fn a_retry_that_becomes_due_uses_the_place_that_a_later_job_of_its_group_has_claimed() {
+    let jobs = sharing(json!({ "group_concurrency": 1 })).await;
+    let retried = jobs.send(json!({ "data": 1, "group": { "id": "a" }, "retry_delay": "1s" })).await;
+    let second = jobs.send(in_group(2, "a")).await;
+    jobs.send(in_group(3, "a")).await;
+    assert_eq!(jobs.fetch().await, json!([1]));
+    assert!(jobs.settle("fail", &retried).await);
+    assert_eq!(jobs.fetch().await, json!([2]));
+    jobs.pass(2).await;
+    assert_eq!(jobs.fetch().await, json!([]));
+    jobs.send(in_group(4, "b")).await;
+    assert!(jobs.settle("complete", &second).await);
+    assert_eq!(field(&jobs.call("fetch", json!({})).await.ok()["jobs"], "data"), json!([1]));
+}
+
+#[tokio::test]
 async fn demand_shares_the_free_places_among_the_queues() {
     let jobs = sharing(json!({ "concurrency": 4, "group_concurrency": 2 })).await;
     assert_eq!(jobs.start_in_r(&[in_group(0, "a")]).await, json!([0]));

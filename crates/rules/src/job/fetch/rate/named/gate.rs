@@ -1,18 +1,19 @@
 //! Decides whether the hold of a job's group, its limit and the claims of others let a fetch start it.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use super::turns::{Change, Claim};
 use super::{LimitRow, NO_GROUP};
 use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Tally, Transaction};
-use crate::job::{Aside, JobKey, JobQueueRow, JobWhy};
+use crate::job::{Aside, JobKey, JobQueueRow, JobRef, JobWhy};
 use crate::planted;
 
 /// A part of a limit in which a job needs room.
 ///
 /// A job passes them in this order. While it waits at one, it keeps its claims on the earlier ones and has none on the later
-/// ones, so two queues cannot wait for each other.
+/// ones, so two queues cannot wait for each other. Its claims share their age, so it loses nothing by moving between gates.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Gate {
     GroupConcurrency,
@@ -23,6 +24,10 @@ pub(super) enum Gate {
 /// Returns the name under which claims wait for the places of a group, or of the whole limit. No group has such a name.
 pub(super) fn place_window(group: &str) -> String {
     format!("{}{group}", JobKey::SEPARATOR)
+}
+
+pub(super) fn is_group_place(window: &str) -> bool {
+    window.strip_prefix(JobKey::SEPARATOR).is_some_and(|group| group != NO_GROUP)
 }
 
 impl LimitRow {
@@ -73,9 +78,12 @@ impl Gate {
         }
     }
 
-    /// With a single window, a fetch stops at its first job that does not fit, so that job takes over the queue's claim.
+    /// Returns whether a queue's claim is kept for another of its jobs, which may cost more. With a single window, a fetch
+    /// stops at its first job that does not fit, so that job takes over the claim. Any job can use a place.
     fn is_for_another(self, claim: &Claim, limit: &LimitRow, job: &Job) -> bool {
-        self.is_per_group(limit) && claim.job.is_some_and(|order| order != job.delivery.entered)
+        self == Self::Rate
+            && limit.settings.per_group
+            && claim.job.is_some_and(|order| order != job.delivery.entered)
     }
 }
 
@@ -162,9 +170,10 @@ impl Transaction<'_> {
             return self.set_aside(job, aside).map(|_| true);
         }
         let Some(limit) = self.limit_of(&job.queue) else { return Ok(false) };
+        let ticket = self.oldest_ticket(&limit, job);
         let mut granted = Vec::new();
         for gate in limit.gates(job) {
-            let bid = self.bid(&limit, gate, job)?;
+            let bid = self.bid(&limit, gate, job, ticket)?;
             if bid.is_granted {
                 granted.push(bid);
                 continue;
@@ -183,7 +192,30 @@ impl Transaction<'_> {
         Ok(false)
     }
 
-    fn bid<'j>(&mut self, limit: &LimitRow, gate: Gate, job: &'j Job) -> RuleResult<Bid<'j>> {
+    /// Returns the oldest ticket among the running fetch's claims for a job.
+    fn oldest_ticket(&self, limit: &LimitRow, job: &Job) -> u64 {
+        if !self.core.jobs.turns.has_claims(limit.number) {
+            return Claim::LAST.ticket;
+        }
+        let claims = limit.gates(job).map(|gate| self.own_claim(limit, &gate.window(limit, job)));
+        let own = claims.filter(|claim| claim.job == Some(job.delivery.entered));
+        own.map(|claim| claim.ticket).min().unwrap_or(Claim::LAST.ticket)
+    }
+
+    /// Ends the claim on a group's place for a job that a fetch has passed over for another reason.
+    pub(in crate::job) fn give_up_place(&mut self, queue: &Arc<JobQueueRow>, job: JobRef) -> RuleResult<()> {
+        let limit = self.limit_of(queue).filter(|limit| limit.settings.group_concurrency.is_some());
+        let Some(limit) = limit else { return Ok(()) };
+        let Some(job) = self.load(queue, job)?.filter(|job| job.row.group.is_some()) else { return Ok(()) };
+        let window = Gate::GroupConcurrency.window(&limit, &job);
+        if self.own_claim(&limit, &window).job == Some(job.delivery.entered) {
+            let unneeded = Change { claim: None, has_started: false, has_seen_job: false };
+            self.turn.changes.entry(window.into()).or_insert(unneeded);
+        }
+        Ok(())
+    }
+
+    fn bid<'j>(&mut self, limit: &LimitRow, gate: Gate, job: &'j Job, ticket: u64) -> RuleResult<Bid<'j>> {
         let window = gate.window(limit, job);
         let cost = gate.cost(limit, job);
         let room = self.room_at(limit, gate, job)?;
@@ -194,6 +226,7 @@ impl Transaction<'_> {
             job: Some(job.delivery.entered),
             priority: job.delivery.priority,
             cost,
+            ticket: ticket.min(earlier.ticket),
             is_parked: false,
             waits_for_rate: false,
             skips_rate: gate == Gate::GroupConcurrency && limit.cost_of(job) == 0,
@@ -203,15 +236,17 @@ impl Transaction<'_> {
             |claim: Claim| self.core.jobs.turns.reserved(limit.number, &window, self.turn.claimant, &claim);
         let reserved = match is_second {
             _ if planted!(LimitClaimIgnored) => 0,
-            true if earlier.yields_to(&claim) => reserved_before(claim),
             true => {
                 reserved_before(Claim { ticket: Claim::LAST.ticket, ..claim }).saturating_add(earlier.cost)
             }
             false => reserved_before(claim),
         };
+        let is_outranked = gate == Gate::GroupConcurrency
+            && earlier.job.is_some_and(|order| order != job.delivery.entered)
+            && earlier.priority > claim.priority;
         Ok(Bid {
             window,
-            claim: (!is_second && cost > 0).then_some(claim),
+            claim: (!is_second && !is_outranked && cost > 0).then_some(claim),
             has_room: cost <= room,
             is_granted: cost <= room.saturating_sub(reserved),
         })

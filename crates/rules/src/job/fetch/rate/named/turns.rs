@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::LimitNumber;
+use super::gate::is_group_place;
 use crate::apply::{RuleResult, Stop};
 use crate::command::Command;
 use crate::id::{QueueNumber, Sequence};
@@ -77,7 +78,7 @@ impl Claim {
     };
 
     /// Returns whether it lets another pass, which would otherwise wait for a rate that does not apply to it.
-    pub(super) fn yields_to(&self, other: &Self) -> bool {
+    fn yields_to(&self, other: &Self) -> bool {
         self.waits_for_rate && other.skips_rate
     }
 
@@ -309,7 +310,17 @@ impl Core {
         let Some(claimed) = self.jobs.turns.claimants.get(&claimant).filter(|_| has_seen_all) else { return };
         let is_needed = |group: &str| turn.changes.get(group).is_some_and(|change| change.has_seen_job);
         let unneeded: Vec<_> = claimed.listed.iter().filter(|group| !is_needed(group)).cloned().collect();
-        unneeded.iter().for_each(|group| self.set_claim(limit, group, claimant, None));
+        for window in unneeded {
+            // A fetch that has stopped at a later gate may not have reached the job that waits for this place.
+            let is_kept = (turn.is_blocked || turn.is_full) && is_group_place(&window);
+            let kept = self
+                .jobs
+                .turns
+                .claim(limit, &window, claimant)
+                .filter(|claim| is_kept && claim.job.is_some());
+            let kept = kept.map(|claim| Claim { waits_for_rate: turn.is_blocked, ..claim });
+            self.set_claim(limit, &window, claimant, kept);
+        }
     }
 
     fn set_claim(&mut self, limit: LimitNumber, group: &str, claimant: Claimant, claim: Option<Claim>) {
