@@ -336,7 +336,9 @@ export class Worker {
   async #fetchFirst(sharesConcurrency?: Supervision['sharesConcurrency']): Promise<void> {
     if (this.#boundedRun && sharesConcurrency) this.#needsLimitDelay ||= await sharesConcurrency(this.#stopping.signal)
     try {
-      await this.#fetch(false)
+      // An abandoned fetch does not show whether the server accepts its fields.
+      let outcome = await this.#fetch(false)
+      while (outcome === 'abandoned' && !this.#stopping.signal.aborted) outcome = await this.#fetch(false)
     } catch (error) {
       if (!hasCode(error, 'storage_full')) throw error
     }
@@ -420,7 +422,7 @@ export class Worker {
   }
 
   /** Lets a fetch run beside the next step. */
-  #continueBeside(fetching: Promise<void>): void {
+  #continueBeside(fetching: Promise<unknown>): void {
     const end = () => {
       this.#overlapping.delete(ended)
       this.#interrupt()
@@ -450,7 +452,7 @@ export class Worker {
   }
 
   /** `longPoll` is for a server without watches. */
-  async #fetch(longPoll: boolean): Promise<void> {
+  async #fetch(longPoll: boolean): Promise<'abandoned' | undefined> {
     const { signal } = this.#stopping
     const { server } = this.#owner.session.connection
     const rechecks = this.#rechecksAsked
@@ -473,10 +475,11 @@ export class Worker {
       if (asksForDelay && server.noteRefusal('include_limit_delay', error)) return undefined
       rethrowWithClientField(error)
     })
-    if (!fetched) return
+    if (!fetched) return undefined
     if (rechecks > this.#rechecksDone) this.#admissionAt = this.#boundedRun?.admissionAt(fetched.limitDelay) ?? Infinity
     this.#rechecksDone = Math.max(this.#rechecksDone, rechecks)
     this.#beginAll(fetched, request.max_jobs, release())
+    return fetched.isAbandoned ? 'abandoned' : undefined
   }
 
   async #completeAndFetch(completions: Completion[]): Promise<void> {

@@ -1,5 +1,7 @@
 //! `millpond job show`, and the table of jobs that other commands print.
 
+use std::time::SystemTime;
+
 use clap::Args;
 use millpond_client::jobs::{Job, JobReference, JobStep, JobWait, JobWorkflow, StepKind};
 use millpond_client::{Error, ErrorCode};
@@ -81,11 +83,7 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference], jour
     let reason = source.and_then(|source| source.reason.as_ref());
     let caller =
         job.caller.as_ref().map(|caller| format!("{} in {}, as {:?}", caller.id, caller.queue, caller.name));
-    let start_at = job
-        .waiting_for
-        .as_ref()
-        .filter(|wait| wait.sleep.is_none())
-        .map_or(Some(job.start_at), |wait| wait.deadline);
+    let start_at = next_run(job);
     let mut pairs = vec![
         ("id", job.id.clone()),
         ("message id", job.message_id.clone()),
@@ -183,4 +181,10 @@ pub(super) fn table(jobs: &[Job], name: impl Fn(&Job) -> String) -> Table {
         ]);
     }
     table
+}
+
+/// Returns nothing for a job that waits without a deadline, whose start time is a placeholder.
+fn next_run(job: &Job) -> Option<SystemTime> {
+    let wait = job.waiting_for.as_ref().filter(|wait| wait.sleep.is_none());
+    wait.map_or(Some(job.start_at), |wait| wait.deadline)
 }
