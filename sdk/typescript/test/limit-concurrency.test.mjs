@@ -180,6 +180,16 @@ describe('a drain of a job queue', { concurrency: true }, () => {
     assert.equal(await readyIn(waiting), 0)
   })
 
+  test('does not wait for a handler of its own client if the rate holds its job back', async (t) => {
+    const [busy, waiting] = await limitedQueues(newApp(t), { concurrency: 20, max: 1, perMs: 3_600_000 }, 1, 1)
+    const [started, gate] = [withResolvers(), withResolvers()]
+    await busy.work(() => (started.resolve(), gate.promise))
+    await started.promise
+    await waiting.work(() => {}, drain)
+    gate.resolve()
+    assert.equal(await readyIn(waiting), 1)
+  })
+
   for (const [name, options, refused] of [
     ['with only a rate', {}],
     ['if it may not read its queue', { concurrency: 1 }, /jobQueues\/[\w-]+$/],

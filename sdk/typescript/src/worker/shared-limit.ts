@@ -8,7 +8,8 @@ import type { JobQueueInfo, LimitInfo } from '../wire/types.js'
 /** The reasons for which ready jobs would not start at a free place either. */
 const OTHER_OBSTACLES = new Set([
   ...['paused', 'held', 'group_held', 'limit_held', 'rate_limited', 'group_rate_limited', 'cost_too_high'],
-  ...['key_blocked', 'keys_busy', 'group_saturated', 'breaker_open', 'filtered_out', 'workers_outdated']
+  ...['key_blocked', 'keys_busy', 'group_saturated', 'breaker_open', 'filtered_out', 'workers_outdated'],
+  'limit_reached'
 ])
 
 /** @internal Returns whether a queue's limit is known to have a concurrency. */

@@ -170,6 +170,19 @@ async fn a_retry_that_becomes_due_uses_the_place_that_a_later_job_of_its_group_h
 }
 
 #[tokio::test]
+async fn a_queue_that_is_busy_with_a_higher_priority_leaves_a_groups_place_to_others() {
+    let jobs = sharing(json!({ "group_concurrency": 1 })).await;
+    let first = jobs.send(in_group(1, "a")).await;
+    jobs.send(in_group(2, "a")).await;
+    assert_eq!(jobs.fetch().await, json!([1]));
+    assert_eq!(jobs.start_in_r(&[in_group(3, "a")]).await, json!([]));
+    jobs.send(json!({ "data": 4, "priority": 1 })).await;
+    assert!(jobs.settle("complete", &first).await);
+    assert_eq!(field(&jobs.call("fetch", json!({})).await.ok()["jobs"], "data"), json!([4]));
+    assert_eq!(jobs.start_in_r(&[]).await, json!([3]));
+}
+
+#[tokio::test]
 async fn demand_shares_the_free_places_among_the_queues() {
     let jobs = sharing(json!({ "concurrency": 4, "group_concurrency": 2 })).await;
     assert_eq!(jobs.start_in_r(&[in_group(0, "a")]).await, json!([0]));

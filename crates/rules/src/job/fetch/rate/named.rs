@@ -199,6 +199,7 @@ impl Transaction<'_> {
     pub(super) fn count_in_limit(&mut self, job: &Job) -> RuleResult<()> {
         let Some(limit) = self.limit_of(&job.queue) else { return Ok(()) };
         self.turn.started += 1;
+        self.turn.last_priority = Some(job.delivery.priority);
         for gate in limit.gates(job) {
             match gate {
                 Gate::Rate => self.count_cost(&limit, job)?,

@@ -110,6 +110,8 @@ pub(crate) struct Turn {
     pub(super) is_full: bool,
     /// The number of jobs that it has started, which their queue's counters do not include yet.
     pub(super) started: u64,
+    /// The priority of the last of them, which is the lowest.
+    pub(super) last_priority: Option<i32>,
     /// The number of jobs that it has set aside, and of lanes that it has parked instead of starting their job.
     pub(in crate::job) set_aside: usize,
 }
@@ -307,6 +309,9 @@ impl Core {
                 change.claim.filter(|claim| claim.job.is_some() || has_rival),
             );
         }
+        if let Some(priority) = turn.last_priority.filter(|_| !has_seen_all) {
+            self.drop_outranked_places(claimant, priority);
+        }
         let Some(claimed) = self.jobs.turns.claimants.get(&claimant).filter(|_| has_seen_all) else { return };
         let is_needed = |group: &str| turn.changes.get(group).is_some_and(|change| change.has_seen_job);
         let unneeded: Vec<_> = claimed.listed.iter().filter(|group| !is_needed(group)).cloned().collect();
@@ -320,6 +325,20 @@ impl Core {
                 .filter(|claim| is_kept && claim.job.is_some());
             let kept = kept.map(|claim| Claim { waits_for_rate: turn.is_blocked, ..claim });
             self.set_claim(limit, &window, claimant, kept);
+        }
+    }
+
+    /// Ends the claims on groups' places for jobs that could wait indefinitely behind those with this priority.
+    fn drop_outranked_places(&mut self, claimant: Claimant, priority: i32) {
+        let turns = &self.jobs.turns;
+        let Some(Claimed { limit, listed, .. }) = turns.claimants.get(&claimant) else { return };
+        let limit = *limit;
+        let is_outranked = |window: &str| {
+            turns.claim(limit, window, claimant).is_some_and(|claim| claim.priority < priority)
+        };
+        let outranked = listed.iter().filter(|window| is_group_place(window) && is_outranked(window));
+        for window in outranked.cloned().collect::<Vec<_>>() {
+            self.set_claim(limit, &window, claimant, None);
         }
     }
 
