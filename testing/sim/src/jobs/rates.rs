@@ -74,11 +74,11 @@ impl Starts {
     fn refund(&mut self, commit: &Commit<'_>, queue: &JobQueueRow) -> u64 {
         let Commit { before, after, causes } = commit;
         let [old, new] = [before, after].map(|own| own.counters(queue.queue).total_undone);
-        // The commit that revokes a lease can then settle its job without a fence.
+        // The commit that revokes a lease can then settle or delete its job without a fence.
         let is_revoked_and_settled = |was: &Job| {
             let has_returned_attempt = |job: &Job| job.delivery.delivery_count < was.delivery.delivery_count;
             new > old
-                && after.jobs.get(&was.order()).is_some_and(has_returned_attempt)
+                && after.jobs.get(&was.order()).is_none_or(has_returned_attempt)
                 && causes.settlements(was).any(|(_, target)| target.generation.is_none())
         };
         let is_revoked = |was: &&Job| after.has_revoked(before, was) || is_revoked_and_settled(was);

@@ -278,6 +278,8 @@ impl Core {
         if jobs.is_empty() && turn.set_aside > 0 {
             return self.run_fetch(queue, fetch, stamp);
         }
+        // It has started nothing, so ending a claim for that would only cause the next rehearsal.
+        turn.last_priority = None;
         turn.changes.retain(|_, change| !change.has_started);
         for claim in turn.changes.values_mut().filter_map(|change| change.claim.as_mut()) {
             claim.is_parked = false;
