@@ -414,7 +414,7 @@ class Execution:
         return chain.result, None
 
     def _announce_start(self, loop: Loop) -> Operation[None]:
-        if not self._client.middleware.listeners["started"] or not self._announces_start or self.state.is_check:
+        if not self._client.middleware.listeners.get("started") or not self._announces_start or self.state.is_check:
             return
         for member in self._decoded_members:
             yield AnnounceInRun(Announcement("started", StartedEvent(member.context)), loop)

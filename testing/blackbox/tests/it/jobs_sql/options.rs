@@ -47,7 +47,7 @@ fn every_option_that_a_queue_passes_on_is_stored() {
         "dead_letter": "other", "delete_after": "61s", "expire_in": "62s", "heartbeat": "13s", "on_complete": "other",
         "rerun_lost": true, "retention": "64s", "retry_backoff": true, "retry_delay": "5s", "retry_delay_max": "66s",
         "retry_factor_permille": 1_500, "retry_limit": 7, "on_failure": "other", "on_failure_task": "clean_up",
-        "cost": 1_000_000_000_000_u64,
+        "cost": 1_000_000_000_000_u64, "delete_failed_after": "67s",
     });
     let names = |object: &Value| object.as_object().expect("an object").keys().cloned().collect::<Vec<_>>();
     let document = world.client.call("GET", "/openapi.json", &[], None).expect("it is served");
