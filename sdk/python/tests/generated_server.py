@@ -82,7 +82,9 @@ class ServerWorld(WorkflowWorld):
 
     def repair(self, handle):
         """Retries from a random step. The others keep their outcomes and keys, unless they had failed."""
-        if not (steps := [step for step in handle.steps() if step.kind != "signal"]):
+        # The server refuses to retry from a step that a later one has repeated.
+        latest = {(step.kind, step.name, step.occurrence): step for step in handle.steps() if step.kind != "signal"}
+        if not (steps := list(latest.values())):
             return
         number = self.random.choice(steps).number
         discarded = self.post(f"{handle._path}:repair", {"from_step_number": number, "validate_only": True})[

@@ -336,9 +336,10 @@ export class Worker {
   async #fetchFirst(sharesConcurrency?: Supervision['sharesConcurrency']): Promise<void> {
     if (this.#boundedRun && sharesConcurrency) this.#needsLimitDelay ||= await sharesConcurrency(this.#stopping.signal)
     try {
-      // An abandoned fetch does not show whether the server accepts its fields.
+      // An abandoned fetch does not show whether the server supports workflows.
       let outcome = await this.#fetch(false)
-      while (outcome === 'abandoned' && !this.#stopping.signal.aborted) outcome = await this.#fetch(false)
+      while (outcome === 'abandoned' && this.#workflows() && !this.#stopping.signal.aborted)
+        outcome = await this.#fetch(false)
     } catch (error) {
       if (!hasCode(error, 'storage_full')) throw error
     }
