@@ -24,7 +24,7 @@ use super::settle::end::End;
 use super::transaction::{Job, Tally, Transaction};
 use crate::apply::RuleResult;
 use crate::id::QueueNumber;
-use crate::job::{JobId, JobKey, JobOutcome, JobState, JobValue, OnParentFailure};
+use crate::job::{JobId, JobKey, JobOutcome, JobState, JobValue, OnParentFailure, Span};
 use crate::outcome::Rejection;
 use crate::time::Timestamp;
 
@@ -250,7 +250,11 @@ impl Transaction<'_> {
             return Ok(None);
         };
         let is_needed = if job.final_of().is_some() {
+            let keeps_failures =
+                |keep: Span| keep == Span::ZERO || self.now.since(job.delivery.due_at) < keep.duration();
             batch.counts().pending > 0
+                || batch.counts().failed > 0
+                    && job.row.settings.delete_failed_after.is_some_and(keeps_failures)
                 || self.dead_letter_of(job)?.is_some_and(|copy| copy.state() <= JobState::Active)
         } else {
             self.final_job(&batch)?

@@ -138,7 +138,10 @@ impl World {
             let is_routine =
                 job.state() == JobState::Completed || job.is_refused() || job.row.gave_way_to.is_some();
             let if_failed = settings.delete_failed_after.filter(|_| !is_routine);
-            if_failed.unwrap_or(settings.delete_after) != Span::ZERO
+            let batch = job.final_of().and_then(|id| self.stored.batches.get(&id));
+            let keeps_failures = settings.delete_failed_after == Some(Span::ZERO)
+                && batch.is_some_and(|batch| batch.counts().failed > 0);
+            if_failed.unwrap_or(settings.delete_after) != Span::ZERO && !keeps_failures
         };
         let kept = jobs.find(|job| is_deleted_later(job) && !is_needed(job));
         demand!(kept.is_none(), "a job outlives its retention: {kept:?}");

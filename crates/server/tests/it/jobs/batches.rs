@@ -60,6 +60,33 @@ async fn the_final_job_waits_for_the_seal_and_is_released_once() {
 }
 
 #[tokio::test]
+async fn a_batch_with_a_failed_member_has_the_failed_retention_of_its_final_job() {
+    let settings = json!({ "retry_limit": 0, "delete_after": "60s", "delete_failed_after": "30d" });
+    let jobs = Jobs::with(settings).await;
+    let mut ids = Vec::new();
+    for verb in ["complete", "fail", "fail"] {
+        ids.push(jobs.batch(json!({ "jobs": members([1]), "seal": true })).await);
+        jobs.run_one(verb).await;
+        jobs.run_one("complete").await;
+    }
+    let exist = async || {
+        let mut found = Vec::new();
+        for id in &ids {
+            found.push(jobs.get_batch(id).await.json()["id"] == *id);
+        }
+        found
+    };
+    jobs.pass(20 * DAY).await;
+    assert_eq!(exist().await, [false, true, true]);
+    assert_eq!(jobs.on_batch(&ids[1], "retry", json!({})).await.ok()["affected_count"], 1);
+    jobs.run_one("complete").await;
+    jobs.pass(9 * DAY).await;
+    assert_eq!(exist().await, [false, false, true]);
+    jobs.pass(9 * DAY).await;
+    assert_eq!(exist().await, [false, false, false]);
+}
+
+#[tokio::test]
 async fn an_empty_batch_finishes_and_then_refuses_jobs() {
     let jobs = Jobs::with(json!({})).await;
     jobs.send(json!({ "dedup_key": "k", "delay": "1h" })).await;
