@@ -36,7 +36,7 @@ import type { ArrivesAsJson, InputOf, OutputOf, StandardSchema } from './wire/sc
 import type { SignalSchemas } from './wire/step-types.js'
 import type * as T from './wire/types.js'
 import { nativeTracing, Session } from './worker/session.js'
-import { stopTimeoutMs, type StopOptions } from './worker/worker.js'
+import { stopTimeoutMs, type StopOptions } from './worker/options.js'
 
 export interface ClientOptions extends ConnectOptions {
   /**

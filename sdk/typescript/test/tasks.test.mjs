@@ -334,6 +334,20 @@ test('a worker goes on after its first fetch is abandoned and its second fails',
   assert.equal(await (await task.enqueue()).result({ timeoutMs: 60_000 }), 1)
 })
 
+test('a workflow is postponed on an older server although its first fetch is abandoned', async (t) => {
+  const proxy = await startProxy(t, fixture.server.url)
+  proxy.lacks = 'workflows'
+  const app = newApp(t, { url: proxy.url })
+  app.workflow('postponed', () => 1)
+  t.mock
+    .method(Fetcher.prototype, 'fetch')
+    .mock.mockImplementationOnce(async () => ({ jobs: [], sentAt: 0, isAbandoned: true }))
+  const warnings = []
+  await app.work({ handleSignals: false, onError: (error) => warnings.push(error.message) })
+  await eventually('the worker warns', () => warnings.length > 0)
+  assert.match(warnings[0], /workflow postponed starts later/)
+})
+
 test('work starts all workers or none, and a worker restores its deleted queue', async (t) => {
   const listeners = process.listenerCount('SIGTERM')
   const app = newApp(t)

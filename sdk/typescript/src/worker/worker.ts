@@ -4,7 +4,7 @@
  */
 
 import { defer, endOfTick, now, sleep, TIMER_MAX_MS, until } from '../base/clock.js'
-import { checkFunction, checkInteger, hasCode, messageOf, namingRole, refuseUnknown } from '../base/errors.js'
+import { checkFunction, checkInteger, hasCode, messageOf, namingRole } from '../base/errors.js'
 import { TransientMap } from '../base/transient-map.js'
 import { countThatFits } from '../http/coalescer.js'
 import { Overlap, OVERLAP_JOBS_MIN } from '../http/overlap.js'
@@ -15,12 +15,19 @@ import { rethrowWithClientField, toWire } from '../wire/convert.js'
 import type { Cancellation, JobFetchInput } from '../wire/generated.js'
 import type { WatchFilter } from '../wire/parts.js'
 import { JOBS_PER_REQUEST, LONG_POLL } from '../wire/request-limits.js'
-import type { ActiveJob, JobFilter, WorkflowVersion } from '../wire/types.js'
+import type { ActiveJob, WorkflowVersion } from '../wire/types.js'
 import { Attempt, type WorkerKind } from './attempt.js'
-import { BoundedRun, type RunLimits } from './bounded-run.js'
+import { BoundedRun } from './bounded-run.js'
 import type { Cap, CappedWorker } from './cap.js'
 import type { Fetched } from './fetcher.js'
 import { expectRepeat } from './heartbeat/repeats.js'
+import {
+  CONCURRENCY_MAX,
+  stopTimeoutMs,
+  type BatchWorkerOptions,
+  type StopOptions,
+  type Supervision
+} from './options.js'
 import { OutlivedLeases } from './outlived.js'
 import type { FetchLoop, Owner } from './owner.js'
 import type { Session } from './session.js'
@@ -29,58 +36,8 @@ import type { Vitals } from './vitals.js'
 import type { Watch } from './watcher.js'
 
 const RECONNECT_MS = 1000
-const STOP_TIMEOUT_MS = 30_000
-/** @internal */
-export const CONCURRENCY_MAX = 10_000
 /** The share of the time that the worker must spend on responses for a second fetch in flight to pay. */
 const BUSY_SHARE_MIN = 1 / 6
-/** @internal */
-export const WORKER_OPTIONS = [
-  ...['concurrency', 'timeoutMs', 'signal', 'onError', 'drain', 'maxMs'],
-  ...['minPriority', 'maxPriority', 'groupLimit', 'ignoreGroups']
-]
-
-export interface WorkerOptions extends JobFilter, RunLimits {
-  /**
-   * Maximum handler calls in flight, 1 to 10,000. Default: 1. A job stays active until its completion is stored, so
-   * `activeCount` can be higher.
-   */
-  concurrency?: number
-  /** Abort the handler and fail the attempt after this long. Default and upper bound: the job's `expireInMs`. */
-  timeoutMs?: number
-  /** Stops the worker gracefully when it aborts. */
-  signal?: AbortSignal
-  /**
-   * Receives lost leases, failed requests, warnings and the errors of listeners. It receives a handler's error only if
-   * the handler had already completed its job. Default: a process warning.
-   */
-  onError?: (error: unknown) => void
-}
-
-export interface BatchWorkerOptions extends WorkerOptions {
-  /** Maximum jobs per call, 1 to 1,000. The worker does not wait for a batch to fill. */
-  batchSize: number
-}
-
-export interface StopOptions {
-  /**
-   * How long running handlers and listeners may finish. Handlers are then aborted, and the server has 1 s more to take
-   * their jobs back. Default: 30 s. `onError` gets `worker_stopped` for each job that is still unsettled. A listener
-   * that awaits the stop is not waited for.
-   */
-  timeoutMs?: number
-}
-
-/** @internal What the SDK adds to the options of a worker. */
-export interface Supervision {
-  run?: BoundedRun
-  vitals?: Vitals
-  cap?: Cap
-  /** Returns whether its named limit may have a concurrency. A drain then waits for its turn, even without `maxMs`. */
-  sharesConcurrency?: (stopping: AbortSignal) => Promise<boolean>
-  /** Returns the workflow whose jobs it can run, which a reload can change. */
-  workflow?: () => WorkflowVersion | undefined
-}
 
 type StartOptions = BatchWorkerOptions & Supervision
 
@@ -616,12 +573,6 @@ export class Worker {
       void attempt.settled.then(() => this.#attempts.delete(attempt))
     }
   }
-}
-
-/** @internal Returns the timeout of a stop. */
-export function stopTimeoutMs(options: StopOptions): number {
-  refuseUnknown(options, ['timeoutMs'])
-  return checkInteger('timeoutMs', options.timeoutMs ?? STOP_TIMEOUT_MS, 0, TIMER_MAX_MS)
 }
 
 function keyOf(job: { id: string; leaseGeneration: string }): string {
