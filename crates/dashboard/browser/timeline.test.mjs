@@ -83,6 +83,17 @@ test('a large call shows its failed and unfinished children, and pages through t
   assert.equal((await outline(page))[1], '.pages Timed out')
 })
 
+test('ending a sleep leaves the wait beside it open', async t => {
+  const env = await withQueues('sleep')
+  const page = await open(t, server)
+  const id = await jobWithSteps(env, 'book', [{ kind: 'wait', name: 'approval' }, { kind: 'sleep', name: 'reminder', duration: '1d' }])
+  await page.goto(env.at(`/ui/queues/book/jobs/${id}`))
+  await click(page, 'End the sleep…')
+  await click(page, 'Stop waiting')
+  const { steps } = await env.api(`jobQueues/book/jobs/${id}/steps`)
+  assert.deepEqual(steps.map(({ name, state }) => [name, state]), [['approval', 'pending'], ['reminder', 'completed']])
+})
+
 test('a retried child offers to retry its callers, and an encoded payload cannot be edited', async t => {
   const env = await withQueues('repair')
   const fail = async queue => env.api(`jobQueues/${queue}:fail`, { jobs: [await lease(env, queue)] })
