@@ -6,10 +6,9 @@
 mod directory;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
-use axum::middleware::from_fn_with_state;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use millpond_server::config::{DEFAULT_LISTEN, RawAccess, Secret};
@@ -99,9 +98,8 @@ impl Dashboard {
         let listen = |location: &str| announce(&url, location).context(CANNOT_ANNOUNCE).map(|()| listener);
         let Some(database) = &settings.database else {
             let directory = self.data_dir.unwrap_or_default();
-            let server = Arc::new(Mutex::new(Server::existing(&directory)?));
-            let starting = from_fn_with_state((directory.clone(), server), directory::start_for_pages);
-            let router = |front: &Arc<Front>| router(front).layer(starting);
+            // Only now, since a later start could take the directory from a restore or an upgrade.
+            let _server = Server::existing(&directory)?;
             return serve_directory(&settings, directory, router, listen, signals.received()).await;
         };
         let stopped =

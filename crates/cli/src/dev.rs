@@ -4,6 +4,7 @@
 //! terminal share it whether they name the store or not, and none of them needs `MILLPOND_URL`.
 
 mod command;
+mod terminal;
 
 use std::cell::Cell;
 use std::ffi::OsString;

@@ -2,19 +2,15 @@
 //! could then not start.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Request, State};
-use axum::middleware::Next;
-use axum::response::Response;
 use millpond_server::{Dialer, Front, Listener, Settings, Shutdown, Transport, serve};
 use millpond_store::{Owner, ServerEntry, Servers, Standing};
 use tokio::net::UnixStream;
 
 use crate::attached::socket_of;
 use crate::descriptors;
-use crate::launch::Server;
 
 /// Serves until `stop` ends. The attached server may restart meanwhile.
 pub(crate) async fn serve_directory(
@@ -35,29 +31,6 @@ pub(crate) async fn serve_directory(
     let connections = front.connections(descriptors::connections_that_fit(settings.max_connections));
     serve(listen(&location)?, router(&front), &connections, &shutdown, stop).await;
     Ok(())
-}
-
-/// Starts the next server if a page is requested and the last has gone with its application. Other requests, such as those for
-/// metrics, must not keep the directory in use while the application is stopped for a backup or an upgrade.
-pub(super) async fn start_for_pages(
-    State((directory, server)): State<(PathBuf, Arc<Mutex<Server>>)>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let start = move || {
-        let mut server = server.lock().unwrap_or_else(PoisonError::into_inner);
-        if !server.is_running() {
-            *server = Server::existing(&directory)?;
-        }
-        anyhow::Ok(())
-    };
-    let path = request.uri().path();
-    if (path == "/" || path.starts_with("/ui/"))
-        && let Ok(Err(error)) = tokio::task::spawn_blocking(start).await
-    {
-        tracing::warn!("{error:#}");
-    }
-    next.run(request).await
 }
 
 /// The one server of the directory at this location, which owns every environment.

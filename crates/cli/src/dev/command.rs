@@ -3,25 +3,21 @@
 //! It has its own process group, which gets each signal once whether the terminal or another process has sent it.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _, PipeWriter, Write as _};
+use std::io;
 use std::os::unix::process::ExitStatusExt as _;
-use std::process::{ExitCode, Stdio};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use rustix::fs::{Mode, OFlags, open};
-use rustix::io::Errno;
-use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, getpgrp, kill_process, kill_process_group, test_kill_process_group,
-    waitid,
-};
+use futures_util::future::OptionFuture;
+use rustix::process::{Pid, Signal, kill_current_process_group, kill_process_group, test_kill_process_group};
 use tokio::process::Command;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{Instant, sleep};
 
+use super::terminal::Terminal;
 use crate::commands::work::groups::Groups;
 use crate::commands::work::watchdog::Watchdog;
-use crate::output::notice;
 
 /// A launcher such as `npx` passes on a Ctrl-C that has arrived here too, and a worker takes a second one as an order to abort.
 const REPEAT_WITHIN: Duration = Duration::from_millis(500);
@@ -31,7 +27,6 @@ const POLL: Duration = Duration::from_millis(20);
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// The first signal asks a worker to stop, and the second to abort.
 const KILL_AT_SIGNAL: u32 = 3;
-const PROMPTED: &str = "the command has stopped to prompt on the terminal: press Ctrl-C, and put what prompts before `millpond dev`";
 
 /// The signals that stop the command.
 pub(super) struct Signals {
@@ -40,6 +35,8 @@ pub(super) struct Signals {
     terminate: unix::Signal,
     count: u32,
     last_at: Option<Instant>,
+    /// Whether this process has yet to receive the SIGINT that it has sent to its own group.
+    expects_echo: bool,
 }
 
 impl Signals {
@@ -47,22 +44,56 @@ impl Signals {
         let hangup = unix::signal(SignalKind::hangup())?;
         let interrupt = unix::signal(SignalKind::interrupt())?;
         let terminate = unix::signal(SignalKind::terminate())?;
-        Ok(Self { hangup, interrupt, terminate, count: 0, last_at: None })
+        Ok(Self { hangup, interrupt, terminate, count: 0, last_at: None, expects_echo: false })
     }
 
-    /// Returns the next signal for the command.
+    /// Returns the next signal that is no repeat.
     async fn next(&mut self) -> Signal {
         loop {
             let signal = tokio::select! {
-                _ = self.hangup.recv() => Signal::TERM,
+                _ = self.hangup.recv() => Signal::HUP,
                 _ = self.interrupt.recv() => Signal::INT,
                 _ = self.terminate.recv() => Signal::TERM,
             };
-            if self.last_at.is_none_or(|at| at.elapsed() >= REPEAT_WITHIN) {
-                self.last_at = Some(Instant::now());
-                self.count += 1;
-                return if self.count < KILL_AT_SIGNAL { signal } else { Signal::KILL };
+            let is_echo = signal == Signal::INT && std::mem::take(&mut self.expects_echo);
+            if !is_echo && self.count_unless_repeated() {
+                return signal;
             }
+        }
+    }
+
+    fn count_unless_repeated(&mut self) -> bool {
+        let is_new = self.last_at.is_none_or(|at| at.elapsed() >= REPEAT_WITHIN);
+        if is_new {
+            self.last_at = Some(Instant::now());
+            self.count += 1;
+        }
+        is_new
+    }
+
+    /// Passes a signal that this process has received to the command, unless the terminal sends it there too.
+    async fn pass_on(&self, signal: Signal, command: Pid, terminal: Option<&mut Terminal>) {
+        // A closed terminal signals the shell first, and the group that holds it only when the shell has exited.
+        let wait = if signal == Signal::HUP { REPEAT_WITHIN } else { Duration::ZERO };
+        let received = OptionFuture::from(terminal.map(|terminal| terminal.stop_watching(wait))).await;
+        match signal {
+            _ if self.count >= KILL_AT_SIGNAL => send(command, Signal::KILL),
+            _ if received.flatten() == Some(signal) => {}
+            Signal::HUP => send(command, Signal::TERM),
+            _ => send(command, signal),
+        }
+    }
+
+    /// Counts a signal that the terminal has sent to the command alone, and passes a Ctrl-C to this process's group.
+    fn follow_terminal(&mut self, signal: Signal, command: Pid) {
+        if !self.count_unless_repeated() {
+            return;
+        }
+        if self.count >= KILL_AT_SIGNAL {
+            send(command, Signal::KILL);
+        }
+        if signal == Signal::INT {
+            self.expects_echo = kill_current_process_group(signal).is_ok();
         }
     }
 }
@@ -71,38 +102,34 @@ impl Signals {
 pub(super) async fn run(words: &[OsString], mut signals: Signals) -> anyhow::Result<ExitCode> {
     let (program, arguments) = words.split_first().context("there is no command")?;
     let _watchdog = Watchdog::start().context("cannot start the watchdog")?;
-    // Outside the terminal's foreground group, a read from the terminal itself would stop it.
-    let (reader, writer) = io::stdin().is_terminal().then(io::pipe).transpose()?.unzip();
-    let input = reader.map_or_else(Stdio::inherit, Stdio::from);
-    let child = Command::new(program).args(arguments).stdin(input).process_group(0).spawn();
+    let child = Command::new(program).args(arguments).process_group(0).spawn();
     let mut child = child.with_context(|| format!("cannot run {}", program.display()))?;
     let mut groups = Groups::of(&child);
     let own =
         child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)).context("it has no process ID")?;
-    if let Some(writer) = writer {
-        std::thread::Builder::new().spawn(move || pass_input(writer))?;
-    }
+    let mut terminal = Terminal::open(own);
     let status = loop {
         tokio::select! {
+            biased;
             status = child.wait() => break status?,
             signal = signals.next() => {
                 groups.find_descendants();
-                send(own, signal);
+                signals.pass_on(signal, own, terminal.as_mut()).await;
             }
-            () = sleep(CHECK_EVERY) => {
+            Some(signal) = OptionFuture::from(terminal.as_mut().map(Terminal::signalled)) => {
                 groups.find_descendants();
-                match (has_prompted(own), signals.count) {
-                    (false, _) => {}
-                    (true, 0) => notice(PROMPTED),
-                    // It would stop again. The rest of its group may be draining, and continues.
-                    (true, _) => {
-                        let _ = kill_process(own, Signal::KILL);
-                        let _ = kill_process_group(own, Signal::CONT);
-                    }
-                }
+                signals.follow_terminal(signal, own);
             }
+            () = keep_finding(&mut groups) => {}
         }
     };
+    let last =
+        OptionFuture::from(terminal.as_mut().map(|terminal| terminal.stop_watching(Duration::ZERO))).await;
+    // Before a launcher can exit, and return the terminal to the shell.
+    drop(terminal);
+    if let Some(signal) = last.flatten() {
+        signals.follow_terminal(signal, own);
+    }
     if signals.count == 0 {
         send(own, Signal::TERM);
     }
@@ -116,6 +143,14 @@ pub(super) async fn run(words: &[OsString], mut signals: Signals) -> anyhow::Res
     }
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
+}
+
+/// Never returns.
+async fn keep_finding(groups: &mut Groups) {
+    loop {
+        sleep(CHECK_EVERY).await;
+        groups.find_descendants();
+    }
 }
 
 /// Signals only the command's own group, as a terminal does. It may be empty already.
@@ -132,27 +167,5 @@ async fn stop_the_rest(own: Pid, groups: &mut Groups) {
     groups.signal(Signal::TERM);
     while groups.have_processes() {
         sleep(POLL).await;
-    }
-}
-
-/// Returns whether the command has been stopped for using the terminal since the last call.
-fn has_prompted(command: Pid) -> bool {
-    let stopped = waitid(WaitId::Pid(command), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG).ok().flatten();
-    let signal = stopped.and_then(|status| status.stopping_signal());
-    [Signal::TTIN, Signal::TTOU].iter().any(|own| Some(own.as_raw()) == signal)
-}
-
-/// Copies what the user types to the command. It polls, because a read that lasted into the background would stop this process.
-fn pass_input(mut command: PipeWriter) -> io::Result<()> {
-    let terminal = open("/dev/tty", OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
-    let mut buffer = [0; 1024];
-    loop {
-        let is_foreground = rustix::termios::tcgetpgrp(&terminal)? == getpgrp();
-        match if is_foreground { rustix::io::read(&terminal, &mut buffer) } else { Err(Errno::AGAIN) } {
-            Ok(0) => return Ok(()),
-            Ok(count) => command.write_all(&buffer[..count])?,
-            Err(Errno::AGAIN | Errno::INTR) => std::thread::sleep(POLL),
-            Err(error) => return Err(error.into()),
-        }
     }
 }

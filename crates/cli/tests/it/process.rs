@@ -180,6 +180,10 @@ impl Server {
         answer(self.begin_get(path))
     }
 
+    pub(crate) fn status_of(&self, path: &str) -> u16 {
+        answer_text(self.begin_get(path)).0
+    }
+
     /// Returns the value in `/metrics` of the series with this name and labels.
     pub(crate) fn metric(&self, name: &str) -> f64 {
         let (status, page) = answer_text(self.begin_get("/metrics"));

@@ -120,10 +120,29 @@ fn dev_shares_one_store_and_ends_with_its_command() {
 }
 
 #[test]
+fn an_open_dashboard_does_not_take_the_directory_of_an_application_that_has_stopped() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let directory = directory.path();
+    let arguments = ["dev", "--listen", "127.0.0.1:0", "--", "sh", "-c", "echo begun; cat"];
+    let dev = within(directory, &arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+    let mut dev = dev.expect("it runs");
+    let mut output = BufReader::new(dev.stdout.take().expect("it is piped")).lines();
+    assert!(output.any(|line| line.is_ok_and(|line| line == "begun")));
+    let arguments = ["dashboard", "--listen", "127.0.0.1:0", "--data-dir", "data"];
+    let dashboard = Server::start_by(&mut within(directory, &arguments));
+    assert_eq!(dashboard.status_of("/ui/jobs"), 200);
+    // This closes its stdin first.
+    dev.wait().expect("it ends");
+    assert_eq!(dashboard.status_of("/ui/jobs"), 503);
+    ran(directory, &["check", "--data-dir", "data"]).done();
+}
+
+#[test]
 fn dev_leaves_no_process_behind() {
     // The first shell exits at once, and leaves a worker that needs the server while it stops.
     let worker = format!(
-        "trap '{} job-queue create last --data-dir data; exit' TERM; setsid sleep 120 & echo begun; sleep 120 & wait",
+        "trap '{} job-queue create last --data-dir data; exit' TERM
+        setsid sh -c 'echo begun; exec sleep 600' & sh -c 'echo begun; exec sleep 600' & wait",
         binary()
     );
     for (signal, is_graceful) in [(libc::SIGTERM, true), (libc::SIGHUP, true), (libc::SIGKILL, false)] {
@@ -131,7 +150,9 @@ fn dev_leaves_no_process_behind() {
         let arguments = ["dev", "--listen", "127.0.0.1:0", "--", "sh", "-c", "sh -c \"$0\" & wait", &worker];
         let mut dev = within(directory.path(), &arguments).stdout(Stdio::piped()).spawn().expect("it runs");
         let mut output = BufReader::new(dev.stdout.take().expect("it is piped"));
-        assert!(output.by_ref().lines().any(|line| line.is_ok_and(|line| line == "begun")));
+        // A signal can be lost in a process that is still between its fork and its exec.
+        let begun = output.by_ref().lines().filter(|line| line.as_ref().is_ok_and(|line| line == "begun"));
+        assert_eq!(begun.take(2).count(), 2);
         let id = rustix::process::Pid::from_child(&dev);
         let signal = rustix::process::Signal::from_named_raw(signal).expect("a signal");
         rustix::process::kill_process(id, signal).expect("it is running");

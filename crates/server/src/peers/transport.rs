@@ -37,7 +37,9 @@ impl Transport<'_> {
             }
             Self::NetworkOrRelay(..) => "the environment's owner cannot be reached: see the log",
             Self::Relay(_) => "the environment's owner does not respond through the database",
-            Self::Socket(_) => "no attached server is running on the data directory: start the application",
+            Self::Socket(_) => {
+                "no attached server is running on the data directory: start the application, or restart `millpond dashboard`"
+            }
         }
     }
 }

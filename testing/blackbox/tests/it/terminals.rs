@@ -254,3 +254,66 @@ fn a_long_purge_shows_progress() {
     terminal.wait_for("removed 1 message");
     server.stop();
 }
+
+/// Starts `millpond dev` with a shell script as its command, from a launcher that afterwards reads a line itself.
+fn develop(script: &str) -> (tempfile::TempDir, Terminal) {
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    let launcher = "trap 'echo launcher interrupted' INT
+        millpond dev --listen 127.0.0.1:0 -- sh command.sh; echo \"ended with $?.\"
+        read line; echo \"launcher got $line.\"";
+    for (name, text) in [("launcher.sh", launcher), ("command.sh", script)] {
+        std::fs::write(directory.path().join(name), text).expect("it can be written");
+    }
+    let terminal = Terminal::open(directory.path(), "");
+    terminal.line("sh launcher.sh");
+    (directory, terminal)
+}
+
+#[test]
+fn the_command_of_dev_has_the_terminal_until_it_ends() {
+    let (_directory, mut terminal) = develop(
+        "test -t 0 && stty -echo && echo 'password?'; read line < /dev/tty; echo \"got $line.\"
+        read line; echo \"got $line.\"; exit 7",
+    );
+    terminal.wait_for("password?");
+    terminal.line("secret");
+    assert!(!terminal.wait_for("got ").contains("secret"));
+    terminal.wait_for("secret.");
+    terminal.key("C-z");
+    terminal.wait_for("Stopped");
+    terminal.run("stty echo");
+    terminal.line("fg");
+    terminal.line("more");
+    terminal.wait_for("got more.");
+    terminal.wait_for("ended with 7.");
+    terminal.line("last");
+    terminal.wait_for("launcher got last.");
+}
+
+#[test]
+fn ctrl_c_reaches_the_worker_of_dev_once_and_its_launcher_too() {
+    // The first shell exits at once, and leaves a worker that reports each signal.
+    let (_directory, mut terminal) = develop(
+        r#"read line; trap 'exit 3' INT
+        env --default-signal=INT sh -c 'trap "echo second signal" TERM
+            trap "stopping=1" INT; echo begun; until [ "$stopping" ]; do sleep 0.05; done
+            millpond job-queue create last --data-dir data; sleep 0.5; echo drained' & wait"#,
+    );
+    terminal.line("go");
+    terminal.wait_for("begun");
+    terminal.key("C-c");
+    let shown = terminal.wait_for("ended with 3.");
+    assert!(shown.contains("drained") && shown.contains("launcher interrupted"), "{shown}");
+    assert!(!shown.contains("second signal"), "{shown}");
+}
+
+#[test]
+fn the_command_of_dev_is_not_stopped_for_ever_after_its_launcher_has_gone() {
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    let script = "read line < gate; read line < /dev/tty || echo 'no terminal'";
+    std::fs::write(directory.path().join("command.sh"), script).expect("it can be written");
+    let mut terminal = Terminal::open(directory.path(), "");
+    terminal.run("mkfifo gate; sh -c 'millpond dev --listen 127.0.0.1:0 -- sh command.sh &'");
+    terminal.line("echo > gate");
+    terminal.wait_for("no terminal");
+}

@@ -27,15 +27,8 @@ pub(crate) struct Watchdog(());
 
 impl Watchdog {
     pub(crate) fn start() -> io::Result<Self> {
-        let mut command = Command::new(std::env::current_exe()?);
-        command
-            .arg0(NAME)
-            .arg(ARGUMENT)
-            .env_remove(crate::access_arguments::ADMIN_KEY)
-            .env_remove(crate::region_arguments::REGION_KEY);
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         // It must survive Ctrl-C, and a kill of the worker's process group.
-        let child = command.process_group(0).spawn()?;
+        let child = command()?.process_group(0).spawn()?;
         *process() = Some(child);
         Ok(Self(()))
     }
@@ -47,6 +40,17 @@ impl Drop for Watchdog {
         // This closes its stdin first. In a container without an init, an orphan would remain as a zombie.
         let _ = child.wait();
     }
+}
+
+pub(crate) fn command() -> io::Result<Command> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command
+        .arg0(NAME)
+        .arg(ARGUMENT)
+        .env_remove(crate::access_arguments::ADMIN_KEY)
+        .env_remove(crate::region_arguments::REGION_KEY);
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    Ok(command)
 }
 
 /// Has a process group killed if the worker dies.
