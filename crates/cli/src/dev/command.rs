@@ -18,11 +18,13 @@ use tokio::time::{Instant, sleep};
 use super::terminal::Terminal;
 use crate::commands::work::groups::Groups;
 use crate::commands::work::watchdog::Watchdog;
+use crate::output::notice;
 
 /// A launcher such as `npx` passes on a Ctrl-C that has arrived here too, and a worker takes a second one as an order to abort.
 const REPEAT_WITHIN: Duration = Duration::from_millis(500);
 /// How long a worker can outlive the shell or script that started it. It is just over the SDKs' default shutdown timeout.
 const LINGER_MAX: Duration = Duration::from_secs(35);
+const NOTICE_AFTER: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// The first signal asks a worker to stop, and the second to abort.
@@ -33,6 +35,7 @@ pub(super) struct Signals {
     hangup: unix::Signal,
     interrupt: unix::Signal,
     terminate: unix::Signal,
+    /// Those that this process has received. A command that has the terminal may use Ctrl-C for something else.
     count: u32,
     last_at: Option<Instant>,
     /// Whether this process has yet to receive the SIGINT that it has sent to its own group.
@@ -56,17 +59,17 @@ impl Signals {
                 _ = self.terminate.recv() => Signal::TERM,
             };
             let is_echo = signal == Signal::INT && std::mem::take(&mut self.expects_echo);
-            if !is_echo && self.count_unless_repeated() {
+            if !is_echo && self.note_unless_repeated() {
+                self.count += 1;
                 return signal;
             }
         }
     }
 
-    fn count_unless_repeated(&mut self) -> bool {
+    fn note_unless_repeated(&mut self) -> bool {
         let is_new = self.last_at.is_none_or(|at| at.elapsed() >= REPEAT_WITHIN);
         if is_new {
             self.last_at = Some(Instant::now());
-            self.count += 1;
         }
         is_new
     }
@@ -84,15 +87,9 @@ impl Signals {
         }
     }
 
-    /// Counts a signal that the terminal has sent to the command alone, and passes a Ctrl-C to this process's group.
-    fn follow_terminal(&mut self, signal: Signal, command: Pid) {
-        if !self.count_unless_repeated() {
-            return;
-        }
-        if self.count >= KILL_AT_SIGNAL {
-            send(command, Signal::KILL);
-        }
-        if signal == Signal::INT {
+    /// Notes a signal that the terminal has sent to the command alone, and passes a Ctrl-C to this process's group.
+    fn follow_terminal(&mut self, signal: Signal) {
+        if self.note_unless_repeated() && signal == Signal::INT {
             self.expects_echo = kill_current_process_group(signal).is_ok();
         }
     }
@@ -118,7 +115,7 @@ pub(super) async fn run(words: &[OsString], mut signals: Signals) -> anyhow::Res
             }
             Some(signal) = OptionFuture::from(terminal.as_mut().map(Terminal::signalled)) => {
                 groups.find_descendants();
-                signals.follow_terminal(signal, own);
+                signals.follow_terminal(signal);
             }
             () = keep_finding(&mut groups) => {}
         }
@@ -128,21 +125,27 @@ pub(super) async fn run(words: &[OsString], mut signals: Signals) -> anyhow::Res
     // Before a launcher can exit, and return the terminal to the shell.
     drop(terminal);
     if let Some(signal) = last.flatten() {
-        signals.follow_terminal(signal, own);
+        signals.follow_terminal(signal);
     }
-    if signals.count == 0 {
+    if signals.last_at.is_none() {
         send(own, Signal::TERM);
     }
     // Dropping the groups kills whatever is left.
     if signals.count < KILL_AT_SIGNAL {
         tokio::select! {
             () = stop_the_rest(own, &mut groups) => {}
-            () = sleep(LINGER_MAX) => {}
+            () = linger() => {}
             _ = signals.next() => {}
         }
     }
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
+}
+
+async fn linger() {
+    sleep(NOTICE_AFTER).await;
+    notice("waiting for the command's remaining processes; Ctrl-C kills them");
+    sleep(LINGER_MAX.saturating_sub(NOTICE_AFTER)).await;
 }
 
 /// Never returns.

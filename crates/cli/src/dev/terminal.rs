@@ -1,9 +1,11 @@
-//! Lends the terminal to the command of `millpond dev`, as a shell does, so that it can prompt and read keys.
+//! Job control for the command of `millpond dev`, which has its own process group.
 //!
-//! The terminal then signals only the command's process group. Ctrl-C and Ctrl-Z are passed on to this process's group, which
-//! can include a launcher such as `make`.
+//! The command gets the terminal once it has been stopped for using it. Until then, the programs that share this process's
+//! group keep it, such as a pager or the other scripts of a launcher. Afterwards, the terminal signals only the command, and
+//! Ctrl-C and Ctrl-Z are passed on to this process's group.
 
-use std::io::{self, IsTerminal as _};
+use std::io;
+use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -11,10 +13,11 @@ use std::process::ExitStatus;
 use rustix::fs::{Mode, OFlags, open};
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, getpgrp, kill_current_process_group, kill_process_group, setsid,
-    test_kill_process_group, waitid,
+    Pid, Signal, WaitId, WaitIdOptions, getpgid, getpgrp, getpid, kill_current_process_group, kill_process,
+    kill_process_group, setsid, test_kill_process_group, waitid,
 };
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
+use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{Duration, sleep, timeout};
@@ -31,13 +34,14 @@ pub(super) struct Terminal {
     device: OwnedFd,
     /// The command's process, which leads its group.
     command: Pid,
-    /// Whether it is the command's stdin and stdout, or the command has tried to use it. A pager in a pipeline needs it too.
+    /// Whether the command has tried to use it.
     is_wanted: bool,
     /// Its modes before the command first had it. A command that is killed cannot restore them.
     modes: Option<Termios>,
-    /// An idle process in the command's group, whose death shows that the terminal has sent a signal.
+    /// An idle process in the command's group, which shows the terminal's signals although the command may handle them.
     witness: Option<Child>,
     children: unix::Signal,
+    suspensions: unix::Signal,
 }
 
 impl Terminal {
@@ -45,8 +49,8 @@ impl Terminal {
     pub(super) fn open(command: Pid) -> Option<Self> {
         let device = open("/dev/tty", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty()).ok()?;
         let children = unix::signal(SignalKind::child()).ok()?;
-        let is_wanted = io::stdin().is_terminal() && io::stdout().is_terminal();
-        Some(Self { device, command, is_wanted, modes: None, witness: None, children })
+        let suspensions = unix::signal(SignalKind::from_raw(Signal::TSTP.as_raw())).ok()?;
+        Some(Self { device, command, is_wanted: false, modes: None, witness: None, children, suspensions })
     }
 
     /// Keeps the terminal with the command, and returns the next SIGINT or SIGHUP that it has sent there.
@@ -58,10 +62,18 @@ impl Terminal {
                     return signal;
                 }
             }
+            if self.witness.is_none() {
+                self.witness = start_witness(self.command).await.ok();
+            }
             self.follow_stop().await;
             self.lend();
             tokio::select! {
                 _ = self.children.recv() => {}
+                _ = self.suspensions.recv() => {
+                    let _ = kill_process_group(self.command, Signal::TSTP);
+                    let _ = with_default_sigtstp(|| kill_process(getpid(), Signal::TSTP));
+                    self.resume();
+                }
                 () = sleep(CHECK_EVERY) => {}
             }
         }
@@ -70,6 +82,8 @@ impl Terminal {
     /// Ends the witness, and returns the terminal's signal if that has ended it first, or does so within `wait`.
     pub(super) async fn stop_watching(&mut self, wait: Duration) -> Option<Signal> {
         let mut witness = self.witness.take()?;
+        // Waiting would close it, which ends the witness.
+        let _input = witness.stdin.take();
         let _ = timeout(wait, witness.wait()).await;
         let _ = witness.start_kill();
         terminal_signal(witness.wait().await.ok()?)
@@ -77,37 +91,45 @@ impl Terminal {
 
     /// Stops this process's group if the terminal has stopped the command, and afterwards continues the command.
     async fn follow_stop(&mut self) {
-        let stopped = waitid(WaitId::Pid(self.command), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG);
-        let signal =
-            stopped.ok().flatten().and_then(|status| Signal::from_named_raw(status.stopping_signal()?));
-        let Some(signal @ (Signal::TSTP | Signal::TTIN | Signal::TTOU)) = signal else { return };
-        if signal == Signal::TSTP {
-            self.take_back();
-            stop_own_group(signal).await;
-        } else {
-            self.is_wanted = true;
-            let is_in_background = !self.is_held_by(getpgrp()) && !self.is_held_by(self.command);
-            // Outside the session, the command's use of the terminal fails instead of stopping it for ever.
-            if is_in_background && !stop_own_group(signal).await && setsid().is_err() {
-                let _ = kill_process_group(self.command, Signal::KILL);
+        let witnessed = self.witness_id().and_then(|witness| {
+            let signal = new_stop(witness)?;
+            // Whether Ctrl-Z stops the command is up to the command.
+            let _ = kill_process(witness, Signal::CONT);
+            Some(signal).filter(|signal| [Signal::TTIN, Signal::TTOU].contains(signal))
+        });
+        match new_stop(self.command).or(witnessed) {
+            // A program that handles Ctrl-Z may stop itself with SIGSTOP.
+            Some(Signal::TSTP | Signal::STOP) if self.take_back() => {
+                let _ = with_default_sigtstp(|| kill_current_process_group(Signal::TSTP));
             }
+            Some(signal @ (Signal::TTIN | Signal::TTOU)) => {
+                self.is_wanted = true;
+                let is_in_background = !self.is_held_by(getpgrp()) && !self.is_held_by(self.command);
+                // Outside the session, the command's use of the terminal fails instead of stopping it for ever.
+                if is_in_background && !stop_own_group(signal).await && setsid().is_err() {
+                    let _ = kill_process_group(self.command, Signal::KILL);
+                }
+            }
+            _ => return,
         }
+        self.resume();
+    }
+
+    fn witness_id(&self) -> Option<Pid> {
+        Pid::from_raw(i32::try_from(self.witness.as_ref()?.id()?).ok()?)
+    }
+
+    fn resume(&mut self) {
         self.lend();
         let _ = kill_process_group(self.command, Signal::CONT);
     }
 
     /// Does nothing while this process's job is in the background. A failure means that the command has just ended.
     fn lend(&mut self) {
-        if !self.is_wanted {
-            return;
-        }
-        if self.is_held_by(getpgrp()) {
+        let is_watched = self.witness_id().is_none_or(|witness| getpgid(Some(witness)) == Ok(self.command));
+        if self.is_wanted && is_watched && self.is_held_by(getpgrp()) {
             self.modes = self.modes.take().or_else(|| tcgetattr(&self.device).ok());
             let _ = tcsetpgrp(&self.device, self.command);
-        }
-        // In the background, it could be stopped with its group before it has started, and the start would never return.
-        if self.witness.is_none() && self.is_held_by(self.command) {
-            self.witness = start_witness(self.command).ok();
         }
     }
 
@@ -144,16 +166,24 @@ async fn stop_own_group(signal: Signal) -> bool {
     kill_current_process_group(signal).is_ok() && timeout(CONTINUED_WITHIN, continued.recv()).await.is_ok()
 }
 
-/// Starts a watchdog that is never given anything to watch, and so only waits for its stdin to close.
-fn start_witness(group: Pid) -> io::Result<Child> {
-    Command::from(watchdog::command()?).process_group(group.as_raw_nonzero().get()).spawn()
+/// Returns the signal that has stopped a child since the last call.
+fn new_stop(child: Pid) -> Option<Signal> {
+    let status = waitid(WaitId::Pid(child), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG).ok()??;
+    Signal::from_named_raw(status.stopping_signal()?)
+}
+
+/// Starts a watchdog that has nothing to watch. It joins the group itself, since a stop before its `exec` would block this.
+async fn start_witness(group: Pid) -> io::Result<Child> {
+    let mut witness = Command::from(watchdog::command()?).spawn()?;
+    let input = witness.stdin.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
+    input.write_all(format!("={group}\n").as_bytes()).await.map(|()| witness)
 }
 
 /// Runs a function that changes the terminal from the background, which would otherwise stop this process.
 #[allow(unsafe_code, reason = "rustix has no stable way to block a signal")]
 fn without_sigttou<T>(change: impl FnOnce() -> T) -> T {
-    let mut blocked = std::mem::MaybeUninit::uninit();
-    let mut before = std::mem::MaybeUninit::uninit();
+    let mut blocked = MaybeUninit::uninit();
+    let mut before = MaybeUninit::uninit();
     // SAFETY: each set is written before it is read, and these calls cannot fail with valid arguments.
     unsafe {
         libc::sigemptyset(blocked.as_mut_ptr());
@@ -163,5 +193,18 @@ fn without_sigttou<T>(change: impl FnOnce() -> T) -> T {
     let result = change();
     // SAFETY: the last call has written `before`.
     unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, before.as_ptr(), std::ptr::null_mut()) };
+    result
+}
+
+/// Runs a function that suspends this process, which otherwise handles SIGTSTP. Unlike SIGSTOP, that signal is discarded
+/// where no shell could continue the process.
+#[allow(unsafe_code, reason = "tokio cannot remove a handler")]
+fn with_default_sigtstp<T>(suspend: impl FnOnce() -> T) -> T {
+    let mut handler = MaybeUninit::uninit();
+    // SAFETY: an action of zeros is the default one, and the call cannot fail for this signal.
+    unsafe { libc::sigaction(libc::SIGTSTP, MaybeUninit::zeroed().as_ptr(), handler.as_mut_ptr()) };
+    let result = suspend();
+    // SAFETY: the last call has written `handler`.
+    unsafe { libc::sigaction(libc::SIGTSTP, handler.as_ptr(), std::ptr::null_mut()) };
     result
 }

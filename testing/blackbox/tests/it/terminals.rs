@@ -317,3 +317,32 @@ fn the_command_of_dev_is_not_stopped_for_ever_after_its_launcher_has_gone() {
     terminal.line("echo > gate");
     terminal.wait_for("no terminal");
 }
+
+#[test]
+fn dev_leaves_the_terminal_to_a_sibling_and_suspends_its_command() {
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    let launcher =
+        "millpond dev --listen 127.0.0.1:0 -- sh -c 'echo $$ > id; echo begun; exec sleep 600' < /dev/tty &
+        while read line; do echo \"sibling got $line.\"; done; kill $!; wait; echo ended";
+    std::fs::write(directory.path().join("launcher.sh"), launcher).expect("it can be written");
+    let mut terminal = Terminal::open(directory.path(), "");
+    terminal.line("sh launcher.sh");
+    terminal.wait_for("begun");
+    terminal.line("key");
+    terminal.wait_for("sibling got key.");
+    terminal.key("C-z");
+    terminal.wait_for("Stopped");
+    terminal.run("until grep -q 'State:.T' /proc/$(cat id)/status; do sleep 0.05; done");
+    terminal.line("fg");
+    terminal.line("more");
+    terminal.wait_for("sibling got more.");
+    terminal.key("C-d");
+    terminal.wait_for("ended");
+}
+
+#[test]
+fn dev_lends_the_terminal_to_a_prompt_under_a_wrapper_that_is_not_stopped() {
+    let (_directory, mut terminal) = develop("exec timeout 600 sh -c 'read line; echo \"got $line.\"'");
+    terminal.line("answer");
+    terminal.wait_for("got answer.");
+}

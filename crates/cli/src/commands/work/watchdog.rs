@@ -3,6 +3,8 @@
 //! The worker writes `+GROUP` to the watchdog's stdin when a command starts, and `-GROUP` when it has ended. Only the
 //! worker holds that pipe, so it closes when the worker exits. Linux's `PR_SET_PDEATHSIG` would reach only the command
 //! itself, and none of its children.
+//!
+//! `=GROUP` makes it join a group, so that its parent sees the signals that a terminal sends there.
 
 use std::collections::HashSet;
 use std::io::{self, Write as _};
@@ -10,7 +12,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal, kill_process_group, setpgid};
 
 use super::groups::{Groups, parse_id};
 
@@ -27,8 +29,7 @@ pub(crate) struct Watchdog(());
 
 impl Watchdog {
     pub(crate) fn start() -> io::Result<Self> {
-        // It must survive Ctrl-C, and a kill of the worker's process group.
-        let child = command()?.process_group(0).spawn()?;
+        let child = command()?.spawn()?;
         *process() = Some(child);
         Ok(Self(()))
     }
@@ -50,6 +51,8 @@ pub(crate) fn command() -> io::Result<Command> {
         .env_remove(crate::access_arguments::ADMIN_KEY)
         .env_remove(crate::region_arguments::REGION_KEY);
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    // It must survive Ctrl-C, and a kill of the worker's process group.
+    command.process_group(0);
     Ok(command)
 }
 
@@ -84,6 +87,9 @@ pub(crate) fn run() -> ExitCode {
             running.insert(group);
         } else if let Some(group) = line.strip_prefix('-').and_then(parse_id) {
             running.remove(&group);
+        } else if let Some(group) = line.strip_prefix('=').and_then(parse_id) {
+            // The group may have been stopped before this process could show it.
+            let _ = setpgid(None, Some(group)).and_then(|()| kill_process_group(group, Signal::CONT));
         }
     }
     // There is no grace period, because the leases are no longer extended and a payload may have been cut short.
