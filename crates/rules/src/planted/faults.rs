@@ -209,6 +209,8 @@ pub enum PlantedFault {
     LimitClaimIgnored,
     /// A queue without workers keeps its claims on a named limit.
     LimitClaimOutlivesWorker,
+    /// A job loses every turn at a named limit while its worker is busy.
+    MissedTurnForgotten,
     /// The jobs of a held limit start.
     LimitHoldIgnored,
     /// A restart empties the windows of named limits.
@@ -363,7 +365,7 @@ impl PlantedFault {
     ];
 
     /// The faults that appear only in the simulation of named limits. They are not in [`Self::ALL`].
-    pub const LIMITS: [Self; 9] = [
+    pub const LIMITS: [Self; 10] = [
         Self::CostCountedAsOne,
         Self::FetchForgetsItsPlaces,
         Self::FreedPlaceKeepsParked,
@@ -371,6 +373,7 @@ impl PlantedFault {
         Self::GroupHoldIgnored,
         Self::LimitClaimIgnored,
         Self::LimitClaimOutlivesWorker,
+        Self::MissedTurnForgotten,
         Self::LimitHoldIgnored,
         Self::LimitWindowForgotten,
     ];

@@ -150,6 +150,9 @@ impl Simulation for World {
         }
         self.drain()?;
         self.contend()?;
+        if self.random.chance(500) {
+            self.contend_while_busy()?;
+        }
         self.delete()
     }
 

@@ -10,6 +10,7 @@ const EVENTS: &[&str] = &[
     "batches",
     "breakers of groups",
     "breakers of queues",
+    "busy workers",
     "calls",
     "changed maximums",
     "closed breakers",
@@ -49,6 +50,7 @@ fn seeds_with_rare_interleavings_of_limits_pass() {
             (61, "a fair queue stops at the rate before it reaches the job that has claimed a group's place"),
             (176, "a costly job waits for its group's rate and place in turn"),
             (257, "one commit refunds a timeout and cancels the job"),
+            (751, "a limit's hold of a group ends while a queue still holds it"),
         ],
     );
 }

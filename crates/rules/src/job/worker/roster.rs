@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
 use crate::job::JobId;
+use crate::job::fetch::rate::named::turns::Claimant;
 use crate::job::worker::{MISSING_KEPT_FOR, RENEWAL_TIMEOUT, ROSTER_SIZE_MAX, Watch, Worker, WorkerId};
 use crate::time::Timestamp;
 
@@ -19,6 +20,8 @@ pub(crate) struct Entry {
     pub(crate) queue: QueueNumber,
     pub(crate) slots: u32,
     pub(crate) is_waiting: bool,
+    /// Its identity in the turns of a named limit.
+    pub(crate) claimant: Claimant,
     /// The first job whose handler has outlived its lease.
     pub(crate) stopping: Option<JobId>,
 }

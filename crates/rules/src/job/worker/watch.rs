@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::apply::{RuleResult, Stop};
 use crate::command::{Command, WaiterId};
 use crate::id::QueueNumber;
+use crate::job::fetch::rate::named::turns::Claimant;
 use crate::job::fetch::serve::check_fetch;
 use crate::job::limits::{JOBS_MAX, NAME_BYTES_MAX};
 use crate::job::request::check::{check_span, check_text};
@@ -57,7 +58,10 @@ impl Core {
             let is_waiting = own.fetch.max_jobs > 0;
             let stopping = own.stopping.first().copied();
             match self.number_of(&own.queue) {
-                Some(queue) => entries.push(Entry { index, queue, slots: own.slots, is_waiting, stopping }),
+                Some(queue) => {
+                    let claimant = Claimant::of(queue, &own.fetch);
+                    entries.push(Entry { index, queue, slots: own.slots, is_waiting, claimant, stopping });
+                }
                 None => missing.extend(is_waiting.then_some(index)),
             }
         }

@@ -3,6 +3,7 @@
 use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
 
+use super::workers::worker;
 use super::{Jobs, assert_refused, field};
 
 /// Returns a server whose queues `q` and `r` share the limit `model`, with these settings.
@@ -170,15 +171,111 @@ async fn a_retry_that_becomes_due_uses_the_place_that_a_later_job_of_its_group_h
 }
 
 #[tokio::test]
-async fn a_queue_that_is_busy_with_a_higher_priority_leaves_a_groups_place_to_others() {
+async fn a_queue_that_is_busy_with_jobs_ahead_leaves_a_groups_place_to_others() {
+    for priority in [0, 1] {
+        let jobs = sharing(json!({ "group_concurrency": 1 })).await;
+        let first = jobs.send(in_group(1, "a")).await;
+        jobs.send(json!({ "data": 4, "priority": priority, "delay": "1s" })).await;
+        assert_eq!(jobs.fetch().await, json!([1]));
+        jobs.send(in_group(2, "a")).await;
+        assert_eq!(jobs.fetch().await, json!([]));
+        assert_eq!(jobs.start_in_r(&[in_group(3, "a")]).await, json!([]));
+        jobs.pass(2).await;
+        assert!(jobs.settle("complete", &first).await);
+        assert_eq!(field(&jobs.call("fetch", json!({})).await.ok()["jobs"], "data"), json!([4]));
+        assert_eq!(jobs.start_in_r(&[]).await, json!([3]));
+    }
+}
+
+#[tokio::test]
+async fn a_job_that_needs_no_rate_passes_every_queue_that_waits_for_it() {
+    let jobs = sharing(json!({ "max": 1, "per": "100s", "group_concurrency": 1 })).await;
+    jobs.create("s", json!({ "limit": "model" })).await;
+    assert_eq!(jobs.start_in_r(&[json!({ "data": 0 })]).await, json!([0]));
+    for queue in ["q", "s"] {
+        jobs.call_on(queue, "send", json!({ "jobs": [in_group(1, "a")] })).await.ok();
+        assert_eq!(jobs.call_on(queue, "fetch", json!({})).await.ok()["jobs"], json!([]));
+    }
+    assert_eq!(jobs.start_in_r(&[json!({ "data": 2, "group": { "id": "a" }, "cost": 0 })]).await, json!([2]));
+}
+
+#[tokio::test]
+async fn a_job_that_has_missed_a_turn_keeps_the_next_while_its_worker_is_connected() {
+    for (settings, stays) in limits_of_one().iter().flat_map(|own| [(own, true), (own, false)]) {
+        let jobs = sharing(settings.clone()).await;
+        assert_eq!(jobs.start_in_r(&[in_group(1, "a")]).await, json!([1]));
+        jobs.send(in_group(4, "a")).await;
+        let miss_turn = async |data| {
+            jobs.renew(&json!(0), json!([])).await;
+            assert_eq!(jobs.fetch().await, json!([]));
+            jobs.call_on("r", "purge", json!({ "states": ["active"] })).await.ok();
+            jobs.pass(2).await;
+            jobs.start_in_r(&[in_group(data, "a")]).await
+        };
+        assert_eq!(miss_turn(2).await, json!([2]));
+        assert_eq!(miss_turn(3).await, json!([]));
+        if stays {
+            assert_eq!(jobs.fetch().await, json!([4]));
+        } else {
+            jobs.pass(60).await;
+            assert_eq!(jobs.start_in_r(&[]).await, json!([3]));
+        }
+    }
+}
+
+/// Lets the jobs of `q` claim places that `r` takes, until they have missed a turn and claimed the next.
+async fn miss_a_turn(jobs: &Jobs, groups: &[&str]) {
+    let each = |data| groups.iter().map(|group| in_group(data, group)).collect::<Vec<_>>();
+    jobs.call("send", json!({ "jobs": each(2) })).await.ok();
+    for _ in 0..2 {
+        jobs.call_on("r", "purge", json!({ "states": ["active"] })).await.ok();
+        jobs.pass(2).await;
+        assert_eq!(jobs.start_in_r(&each(1)).await, json!(vec![1; groups.len()]));
+        jobs.renew(&json!(0), json!([])).await;
+        assert_eq!(jobs.fetch().await, json!([]));
+        jobs.pass(2).await;
+    }
+}
+
+#[tokio::test]
+async fn a_busy_worker_keeps_the_turn_of_only_one_job() {
     let jobs = sharing(json!({ "group_concurrency": 1 })).await;
-    let first = jobs.send(in_group(1, "a")).await;
-    jobs.send(in_group(2, "a")).await;
-    assert_eq!(jobs.fetch().await, json!([1]));
+    miss_a_turn(&jobs, &["a", "b", "c"]).await;
+    jobs.call_on("r", "purge", json!({ "states": ["active"] })).await.ok();
+    assert_eq!(jobs.start_in_r(&[in_group(3, "a"), in_group(4, "b"), in_group(5, "c")]).await, json!([4, 5]));
+}
+
+#[tokio::test]
+async fn a_worker_with_other_filters_uses_or_ends_a_kept_turn() {
+    for can_run_it in [true, false] {
+        let jobs = sharing(json!({ "concurrency": 1 })).await;
+        miss_a_turn(&jobs, &["a"]).await;
+        assert_eq!(jobs.start_in_r(&[in_group(3, "a")]).await, json!([]));
+        jobs.call_on("r", "purge", json!({ "states": ["active"] })).await.ok();
+        if can_run_it {
+            let fetched = jobs.call("fetch", json!({ "min_priority": -1 })).await.ok();
+            assert_eq!(field(&fetched["jobs"], "data"), json!([2]));
+            continue;
+        }
+        let queues = json!([{ "queue": "q", "max_jobs": 0, "min_priority": 1 }]);
+        let watch = json!({ "worker": worker(1), "number": 2, "queues": queues });
+        jobs.server.post("/v1/workers:watch", watch).await.ok();
+        jobs.pass(2).await;
+        assert_eq!(jobs.start_in_r(&[]).await, json!([3]));
+    }
+}
+
+#[tokio::test]
+async fn a_kept_turn_ends_when_the_worker_prefers_another_job() {
+    let jobs = sharing(json!({ "max": 1, "per": "3s", "per_group": true })).await;
+    miss_a_turn(&jobs, &["a"]).await;
+    jobs.renew(&json!(0), json!([])).await;
+    jobs.pass(2).await;
     assert_eq!(jobs.start_in_r(&[in_group(3, "a")]).await, json!([]));
     jobs.send(json!({ "data": 4, "priority": 1 })).await;
-    assert!(jobs.settle("complete", &first).await);
     assert_eq!(field(&jobs.call("fetch", json!({})).await.ok()["jobs"], "data"), json!([4]));
+    jobs.renew(&json!(0), json!([])).await;
+    jobs.pass(2).await;
     assert_eq!(jobs.start_in_r(&[]).await, json!([3]));
 }
 

@@ -28,6 +28,8 @@ const DRAIN_TICKS: u32 = 3_000;
 const BACKLOG: usize = 2;
 /// A window for each waiting job, and as many again for the turns that a crash forgets.
 const TURN_TICKS: u32 = 3 * 2 * (QUEUES.len() * BACKLOG) as u32;
+/// The ticks after which a busy worker has a free slot for a moment. A claim lapses sooner.
+const BUSY_TICKS: u32 = 5;
 
 /// The number of ticks in a row for which each job has waited.
 #[derive(Default)]
@@ -165,6 +167,28 @@ impl World {
                 waits.count(self.stored.jobs.values().filter(|job| job.is_ready()).collect(), TURN_TICKS);
             demand!(starved.is_none(), "a job starves: {starved:?}");
         }
+        Ok(())
+    }
+
+    /// Goes on contending, while other work fills the slots of one queue's workers nearly all the time.
+    pub(super) fn contend_while_busy(&mut self) -> Verdict {
+        let busy = self.random.one_of(&QUEUES);
+        // Each waiting job can miss one turn, and then wait for a slot in the next.
+        let ticks_max = TURN_TICKS + 2 * BUSY_TICKS * BACKLOG as u32;
+        let mut waits = Waits::default();
+        for tick in 0..ticks_max + 4 {
+            QUEUES.into_iter().try_for_each(|queue| self.supply(queue, false))?;
+            if tick % BUSY_TICKS == 0 {
+                self.set_busy(busy, false);
+                self.fetch_all()?;
+                self.set_busy(busy, true);
+            }
+            self.tick()?;
+            let starved =
+                waits.count(self.stored.jobs.values().filter(|job| job.is_ready()).collect(), ticks_max);
+            demand!(starved.is_none(), "a job starves beside the busy workers of {busy}: {starved:?}");
+        }
+        self.driver.note("busy workers");
         Ok(())
     }
 

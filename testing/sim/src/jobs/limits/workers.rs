@@ -1,4 +1,4 @@
-//! The ways in which workers ask for jobs. They always have free slots.
+//! The ways in which workers ask for jobs. They have free slots, unless they are made busy.
 
 use millpond_rules::job::worker::{Watch, WatchedQueue, Worker, WorkerCommand, WorkerId, WorkerOutcome};
 use millpond_rules::job::{Fetch, Span};
@@ -40,6 +40,8 @@ pub(super) struct Process {
     last_number: u64,
     phase: Phase,
     is_stopped: bool,
+    /// Whether other work fills its slots, so that it only stays on the server's list.
+    is_busy: bool,
 }
 
 /// Draws a worker for each queue, and a second for one of them.
@@ -52,7 +54,16 @@ pub(super) fn draw(random: &mut Random) -> Vec<Process> {
         let style =
             random.one_of(&[Style::LongPoll, Style::LongPoll, Style::ShortPoll, Style::Watch, Style::Watch]);
         let max_jobs = random.one_of(&[1, 2, 50]);
-        Process { queue, worker, style, max_jobs, last_number: 0, phase: Phase::Free, is_stopped: false }
+        Process {
+            queue,
+            worker,
+            style,
+            max_jobs,
+            last_number: 0,
+            phase: Phase::Free,
+            is_stopped: false,
+            is_busy: false,
+        }
     };
     queues.zip(1..).map(draw_one).collect()
 }
@@ -67,6 +78,10 @@ impl Process {
         let mut fetch = Fetch::default();
         fetch.max_jobs = self.max_jobs;
         fetch.replays_failures = true;
+        if self.is_busy {
+            fetch.max_jobs = 0;
+            return self.watch(fetch);
+        }
         match (self.style, self.phase) {
             (Style::LongPoll, _) => fetch.wait = WAIT,
             (Style::ShortPoll, _) => {}
@@ -123,6 +138,13 @@ impl World {
             if worker.is_stopped {
                 worker.disconnect(&mut self.driver);
             }
+        }
+    }
+
+    pub(super) fn set_busy(&mut self, queue: &str, is_busy: bool) {
+        for worker in self.workers.iter_mut().filter(|worker| worker.queue == queue) {
+            worker.is_busy = is_busy;
+            worker.disconnect(&mut self.driver);
         }
     }
 

@@ -189,6 +189,10 @@ impl Transaction<'_> {
         let share = most / due.len().max(1) + 1;
         let ended = self.each(due, |transaction, hold| {
             let returned = transaction.each(queues, |transaction, queue| {
+                // Under another hold, fetches would set the jobs aside again, and this step would never find fewer.
+                if transaction.group_hold(queue, &hold.group)?.is_some() {
+                    return Ok(0);
+                }
                 transaction.bring_back(queue, &held_jobs(queue, &hold.group), share)
             })?;
             if returned.contains(&share) {

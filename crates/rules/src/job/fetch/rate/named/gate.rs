@@ -192,14 +192,21 @@ impl Transaction<'_> {
         Ok(false)
     }
 
-    /// Returns the oldest ticket among the running fetch's claims for a job.
+    /// Returns the oldest ticket among the claims for a job. With a later one, a worker with other filters would wait for a
+    /// queue that waits for the job.
     fn oldest_ticket(&self, limit: &LimitRow, job: &Job) -> u64 {
         if !self.core.jobs.turns.has_claims(limit.number) {
             return Claim::LAST.ticket;
         }
-        let claims = limit.gates(job).map(|gate| self.own_claim(limit, &gate.window(limit, job)));
-        let own = claims.filter(|claim| claim.job == Some(job.delivery.entered));
-        own.map(|claim| claim.ticket).min().unwrap_or(Claim::LAST.ticket)
+        let order = job.delivery.entered;
+        let oldest_at = |gate: Gate| {
+            let window = gate.window(limit, job);
+            let own = Some(self.own_claim(limit, &window)).filter(|claim| claim.job == Some(order));
+            let stored = self.core.jobs.turns.claims_for(limit.number, &window, order);
+            let others = stored.filter(|(claimant, _)| Some(*claimant) != self.turn.claimant);
+            others.map(|(_, claim)| claim).chain(own).map(|claim| claim.ticket).min()
+        };
+        limit.gates(job).filter_map(oldest_at).min().unwrap_or(Claim::LAST.ticket)
     }
 
     /// Ends the claim on a group's place for a job that a fetch has passed over for another reason.

@@ -6,37 +6,36 @@
 //!
 //! The places of a limit's concurrency, and those of each group, are windows too, in which every job costs 1.
 //!
-//! Claims are kept in memory, and last only while workers ask for jobs. Losing them changes nothing but the order.
+//! Claims are kept in memory, and last while workers ask for jobs ([`lapse`]). Losing them changes nothing but the order.
+
+mod lapse;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::LimitNumber;
 use super::gate::is_group_place;
 use crate::apply::{RuleResult, Stop};
-use crate::command::Command;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::fetch::Fetched;
 use crate::job::limits::{CLAIM_AFTER_POLL, CLAIM_AFTER_WAIT, PARKED_CLAIMS_MAX};
 use crate::job::transaction::Transaction;
-use crate::job::{Fetch, JobCommand, JobQueueRow, Span};
-use crate::planted;
+use crate::job::{Fetch, JobQueueRow, Span};
 use crate::stamp::Stamp;
 use crate::state::{Core, Task};
 use crate::time::Timestamp;
 
 /// The workers of a queue whose fetches have the same filters, and so could start the same jobs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Claimant {
+pub(crate) struct Claimant {
     queue: QueueNumber,
     filters: u64,
 }
 
 impl Claimant {
-    fn of(queue: QueueNumber, fetch: &Fetch) -> Self {
+    pub(in crate::job) fn of(queue: QueueNumber, fetch: &Fetch) -> Self {
         let mut hasher = DefaultHasher::new();
         (fetch.min_priority, fetch.max_priority, fetch.ignore_start, fetch.replays_failures)
             .hash(&mut hasher);
@@ -77,12 +76,7 @@ impl Claim {
         skips_rate: false,
     };
 
-    /// Returns whether it lets another pass, which would otherwise wait for a rate that does not apply to it.
-    fn yields_to(&self, other: &Self) -> bool {
-        self.waits_for_rate && other.skips_rate
-    }
-
-    fn rank(&self) -> impl Ord {
+    fn rank(&self) -> (Reverse<i32>, u64, u64) {
         (Reverse(self.priority), self.taken, self.ticket)
     }
 }
@@ -133,6 +127,8 @@ pub(crate) struct Turns {
     windows: BTreeMap<LimitNumber, BTreeMap<Box<str>, Claims>>,
     claimants: BTreeMap<Claimant, Claimed>,
     last_ticket: u64,
+    /// The jobs whose claims have lapsed while their workers were busy.
+    missed: BTreeSet<Sequence>,
     /// The queues that [`Task::Turns`] rechecks. A task that is serving a queue cannot add itself again.
     rechecks: BTreeSet<QueueNumber>,
 }
@@ -168,12 +164,17 @@ impl Turns {
         claimant: Option<Claimant>,
         own: &Claim,
     ) -> u64 {
+        // A job that needs no rate passes a claim that waits for it, and those that wait behind that one.
+        let at_rate = self.claims(limit, group).filter(|(_, claim)| own.skips_rate && claim.waits_for_rate);
+        let passes_from = at_rate.map(|(_, claim)| claim.rank()).min();
+        let is_passed =
+            |claim: &Claim| !claim.skips_rate && passes_from.is_some_and(|rank| rank <= claim.rank());
         self.claims(limit, group)
             .filter(|(other, claim)| {
                 Some(*other) != claimant
                     && claim.job != own.job
                     && claim.rank() < own.rank()
-                    && !claim.yields_to(own)
+                    && !is_passed(claim)
             })
             .map(|(_, claim)| claim.cost.max(own.taken.saturating_sub(claim.taken)))
             .fold(0, u64::saturating_add)
@@ -311,9 +312,8 @@ impl Core {
                 change.claim.filter(|claim| claim.job.is_some() || has_rival),
             );
         }
-        if let Some(priority) = turn.last_priority.filter(|_| !has_seen_all) {
-            self.drop_outranked_places(claimant, priority);
-        }
+        self.drop_unreached_places(queue, claimant, &turn);
+        self.forget_unreached_misses(claimant, &turn);
         let Some(claimed) = self.jobs.turns.claimants.get(&claimant).filter(|_| has_seen_all) else { return };
         let is_needed = |group: &str| turn.changes.get(group).is_some_and(|change| change.has_seen_job);
         let unneeded: Vec<_> = claimed.listed.iter().filter(|group| !is_needed(group)).cloned().collect();
@@ -330,16 +330,20 @@ impl Core {
         }
     }
 
-    /// Ends the claims on groups' places for jobs that could wait indefinitely behind those with this priority.
-    fn drop_outranked_places(&mut self, claimant: Claimant, priority: i32) {
+    /// Ends the claims on groups' places for jobs behind those that a fetch has started, since any number can be ahead of
+    /// them. In a fair queue only a higher priority can, and the others wait for at most a round.
+    fn drop_unreached_places(&mut self, queue: &JobQueueRow, claimant: Claimant, turn: &Turn) {
         let turns = &self.jobs.turns;
-        let Some(Claimed { limit, listed, .. }) = turns.claimants.get(&claimant) else { return };
-        let limit = *limit;
-        let is_outranked = |window: &str| {
-            turns.claim(limit, window, claimant).is_some_and(|claim| claim.priority < priority)
+        let Some((claimed, priority)) = turns.claimants.get(&claimant).zip(turn.last_priority) else {
+            return;
         };
-        let outranked = listed.iter().filter(|window| is_group_place(window) && is_outranked(window));
-        for window in outranked.cloned().collect::<Vec<_>>() {
+        let limit = claimed.limit;
+        let is_behind = |claim: Claim| claim.priority < priority || !queue.fair && claim.job.is_some();
+        let is_unreached = |window: &str| {
+            !turn.changes.contains_key(window) && turns.claim(limit, window, claimant).is_some_and(is_behind)
+        };
+        let unreached = claimed.listed.iter().filter(|window| is_group_place(window) && is_unreached(window));
+        for window in unreached.cloned().collect::<Vec<_>>() {
             self.set_claim(limit, &window, claimant, None);
         }
     }
@@ -349,7 +353,7 @@ impl Core {
         if old == claim {
             return;
         }
-        if old.is_some() {
+        if old.is_some() || claim.is_some_and(|claim| claim.waits_for_rate) {
             self.recheck_claims(limit, group);
         }
         match claim {
@@ -389,6 +393,9 @@ impl Core {
         job: Sequence,
         is_parked: Option<bool>,
     ) {
+        if is_parked.is_none() {
+            self.jobs.turns.missed.remove(&job);
+        }
         for (claimant, claim) in self.jobs.turns.claims_for(limit, group, job).collect::<Vec<_>>() {
             self.set_claim(limit, group, claimant, is_parked.map(|is_parked| Claim { is_parked, ..claim }));
         }
@@ -403,53 +410,6 @@ impl Core {
         for group in claimed.listed.iter().chain(&claimed.parked) {
             self.set_claim(claimed.limit, group, claimant, None);
         }
-    }
-
-    fn extend_claims(&mut self, claimant: Claimant, by: Duration) {
-        if let Some(claimed) = self.jobs.turns.claimants.get_mut(&claimant) {
-            claimed.until = claimed.until.max(self.environment.stamp.plus(by));
-            self.tasks.add_at(Task::Turns, claimed.until);
-        }
-    }
-
-    /// Gives a queue's waiting workers time to ask again. Call it before one of them stops waiting.
-    pub(in crate::job) fn renew_claims(&mut self, queue: QueueNumber) {
-        for claimant in self.jobs.turns.claimants_in(queue) {
-            if self.is_waiting(claimant) {
-                self.extend_claims(claimant, CLAIM_AFTER_WAIT);
-            }
-        }
-    }
-
-    fn is_waiting(&self, claimant: Claimant) -> bool {
-        let command = |call| self.tasks.calls.get(&call).map(|(command, _)| command);
-        let fetches =
-            self.jobs.fetches_on(claimant.queue).filter_map(|(call, _)| match command(call)?.unconfined() {
-                Command::Job(JobCommand::Fetch(_, fetch)) => Some(fetch),
-                _ => None,
-            });
-        let watches = self.jobs.roster.waiting_on(claimant.queue);
-        let watches = watches
-            .filter_map(|((_, call, index), _)| Some(&command(call)?.watch()?.queues.get(index)?.fetch));
-        fetches
-            .chain(watches)
-            .any(|fetch| fetch.max_jobs > 0 && Claimant::of(claimant.queue, fetch) == claimant)
-    }
-
-    /// Runs [`Task::Turns`].
-    pub(crate) fn review_claims(&mut self, now: Timestamp) {
-        let all: Vec<_> =
-            self.jobs.turns.claimants.iter().map(|(claimant, own)| (*claimant, own.until)).collect();
-        for (claimant, until) in all {
-            if until > now {
-                self.tasks.add_at(Task::Turns, until);
-            } else if !self.is_waiting(claimant) && !planted!(LimitClaimOutlivesWorker) {
-                self.drop_claimant(claimant);
-            }
-        }
-        std::mem::take(&mut self.jobs.turns.rechecks)
-            .into_iter()
-            .for_each(|queue| self.recheck_fetches(queue));
     }
 }
 
