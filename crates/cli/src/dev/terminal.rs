@@ -58,7 +58,7 @@ impl Terminal {
         loop {
             if let Some(status) = self.witness.as_mut().and_then(|witness| witness.try_wait().ok()?) {
                 self.witness = None;
-                if let Some(signal) = terminal_signal(status) {
+                if let Some(signal) = self.signal_that_ended(status) {
                     return signal;
                 }
             }
@@ -86,7 +86,7 @@ impl Terminal {
         let _input = witness.stdin.take();
         let _ = timeout(wait, witness.wait()).await;
         let _ = witness.start_kill();
-        terminal_signal(witness.wait().await.ok()?)
+        self.signal_that_ended(witness.wait().await.ok()?)
     }
 
     /// Stops this process's group if the terminal has stopped the command, and afterwards continues the command.
@@ -113,6 +113,12 @@ impl Terminal {
             _ => return,
         }
         self.resume();
+    }
+
+    /// Returns the terminal's signal that has ended a witness. Without the terminal, only the command can have sent one.
+    fn signal_that_ended(&self, witness: ExitStatus) -> Option<Signal> {
+        let has_ended = |signal: &Signal| witness.signal() == Some(signal.as_raw());
+        [Signal::INT, Signal::HUP].into_iter().find(has_ended).filter(|_| self.is_wanted)
     }
 
     fn witness_id(&self) -> Option<Pid> {
@@ -153,10 +159,6 @@ impl Drop for Terminal {
             let _ = tcsetattr(&self.device, OptionalActions::Now, modes);
         }
     }
-}
-
-fn terminal_signal(status: ExitStatus) -> Option<Signal> {
-    [Signal::INT, Signal::HUP].into_iter().find(|signal| status.signal() == Some(signal.as_raw()))
 }
 
 /// Returns once the shell has continued the job. Returns `false` if the system has discarded the signal, as it does when
