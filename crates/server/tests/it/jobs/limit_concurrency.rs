@@ -246,6 +246,34 @@ async fn a_busy_worker_keeps_the_turn_of_only_one_job() {
 }
 
 #[tokio::test]
+async fn a_kept_turn_takes_only_one_place() {
+    let jobs = sharing(json!({ "concurrency": 4 })).await;
+    miss_a_turn(&jobs, &["a", "b", "c", "d"]).await;
+    jobs.call_on("r", "purge", json!({ "states": ["active"] })).await.ok();
+    assert_eq!(jobs.start_in_r(&[3, 4, 5, 6].map(|data| in_group(data, "a"))).await, json!([3, 4, 5]));
+}
+
+#[tokio::test]
+async fn a_kept_turn_lasts_until_a_fair_queue_reaches_its_group() {
+    let jobs = Jobs::sharing(json!({ "fair": true }), false).await;
+    jobs.put_model(json!({ "group_concurrency": 1 })).await.ok();
+    miss_a_turn(&jobs, &["a"]).await;
+    let others = ["x", "y", "z"].repeat(4).into_iter().map(|group| in_group(3, group));
+    jobs.call("send", json!({ "jobs": others.collect::<Vec<_>>() })).await.ok();
+    let mut started = Vec::new();
+    for _ in 0..4 {
+        jobs.call_on("r", "purge", json!({ "states": ["active"] })).await.ok();
+        jobs.start_in_r(&[in_group(1, "a")]).await;
+        jobs.renew(&json!(0), json!([])).await;
+        let job = jobs.call("fetch", json!({})).await.ok()["jobs"][0].take();
+        jobs.pass(2).await;
+        assert!(jobs.settle("complete", &job["id"]).await);
+        started.push(job["data"].clone());
+    }
+    assert!(started.contains(&json!(2)), "{started:?}");
+}
+
+#[tokio::test]
 async fn a_worker_with_other_filters_uses_or_ends_a_kept_turn() {
     for can_run_it in [true, false] {
         let jobs = sharing(json!({ "concurrency": 1 })).await;

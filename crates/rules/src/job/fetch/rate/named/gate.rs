@@ -236,6 +236,7 @@ impl Transaction<'_> {
             ticket: ticket.min(earlier.ticket),
             is_parked: false,
             waits_for_rate: false,
+            is_kept: false,
             skips_rate: gate == Gate::GroupConcurrency && limit.cost_of(job) == 0,
             ..earlier
         };

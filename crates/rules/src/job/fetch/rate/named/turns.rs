@@ -61,6 +61,8 @@ pub(super) struct Claim {
     pub(super) waits_for_rate: bool,
     /// Whether it is for a group's place, and its job needs nothing of the rate.
     pub(super) skips_rate: bool,
+    /// Whether it has outlasted its worker's requests. It then has no share beyond its own job.
+    pub(super) is_kept: bool,
 }
 
 impl Claim {
@@ -74,7 +76,14 @@ impl Claim {
         is_parked: false,
         waits_for_rate: false,
         skips_rate: false,
+        is_kept: false,
     };
+
+    /// Returns whether its job could wait indefinitely behind one with this priority, which a fetch has started instead. In a
+    /// fair queue, an equal priority delays it by at most a round.
+    fn is_far_behind(&self, queue: &JobQueueRow, priority: i32) -> bool {
+        self.priority < priority || !queue.fair && self.job.is_some()
+    }
 
     fn rank(&self) -> (Reverse<i32>, u64, u64) {
         (Reverse(self.priority), self.taken, self.ticket)
@@ -176,7 +185,10 @@ impl Turns {
                     && claim.rank() < own.rank()
                     && !is_passed(claim)
             })
-            .map(|(_, claim)| claim.cost.max(own.taken.saturating_sub(claim.taken)))
+            .map(|(_, claim)| {
+                let share = if claim.is_kept { 0 } else { own.taken.saturating_sub(claim.taken) };
+                claim.cost.max(share)
+            })
             .fold(0, u64::saturating_add)
     }
 
@@ -313,7 +325,7 @@ impl Core {
             );
         }
         self.drop_unreached_places(queue, claimant, &turn);
-        self.forget_unreached_misses(claimant, &turn);
+        self.forget_unreached_misses(queue, claimant, &turn);
         let Some(claimed) = self.jobs.turns.claimants.get(&claimant).filter(|_| has_seen_all) else { return };
         let is_needed = |group: &str| turn.changes.get(group).is_some_and(|change| change.has_seen_job);
         let unneeded: Vec<_> = claimed.listed.iter().filter(|group| !is_needed(group)).cloned().collect();
@@ -330,15 +342,14 @@ impl Core {
         }
     }
 
-    /// Ends the claims on groups' places for jobs behind those that a fetch has started, since any number can be ahead of
-    /// them. In a fair queue only a higher priority can, and the others wait for at most a round.
+    /// Ends the claims on groups' places for jobs that are far behind those that a fetch has started.
     fn drop_unreached_places(&mut self, queue: &JobQueueRow, claimant: Claimant, turn: &Turn) {
         let turns = &self.jobs.turns;
         let Some((claimed, priority)) = turns.claimants.get(&claimant).zip(turn.last_priority) else {
             return;
         };
         let limit = claimed.limit;
-        let is_behind = |claim: Claim| claim.priority < priority || !queue.fair && claim.job.is_some();
+        let is_behind = |claim: Claim| claim.is_far_behind(queue, priority);
         let is_unreached = |window: &str| {
             !turn.changes.contains_key(window) && turns.claim(limit, window, claimant).is_some_and(is_behind)
         };

@@ -10,8 +10,8 @@ use std::time::Duration;
 use super::{Claim, Claimant, Claimed, Turn, Turns};
 use crate::command::Command;
 use crate::id::QueueNumber;
-use crate::job::JobCommand;
 use crate::job::limits::{CLAIM_AFTER_MISS, CLAIM_AFTER_WAIT, PARKED_CLAIMS_MAX};
+use crate::job::{JobCommand, JobQueueRow};
 use crate::planted;
 use crate::state::{Core, Task};
 use crate::time::Timestamp;
@@ -78,9 +78,10 @@ impl Core {
         if turns.missed.len() >= PARKED_CLAIMS_MAX {
             turns.missed.retain(|job| Some(*job) == kept);
         }
-        for (window, claim) in claims.into_iter().filter(|(_, claim)| kept.is_none() || claim.job != kept) {
+        for (window, claim) in claims {
+            let is_kept = kept.is_some() && claim.job == kept;
             self.jobs.turns.missed.extend(claim.job.filter(|_| !planted!(MissedTurnForgotten)));
-            self.set_claim(limit, &window, claimant, None);
+            self.set_claim(limit, &window, claimant, is_kept.then_some(Claim { is_kept, ..claim }));
         }
         // Nothing else reports that the last worker has gone.
         if self.jobs.turns.claimants.contains_key(&claimant) {
@@ -88,18 +89,15 @@ impl Core {
         }
     }
 
-    /// Lets the claims of the jobs that a fetch did not reach lapse as usual. Each further fetch would otherwise keep them.
-    pub(super) fn forget_unreached_misses(&mut self, claimant: Claimant, turn: &Turn) {
+    /// Lets claims lapse as usual if their jobs are far behind those that a fetch has started.
+    pub(super) fn forget_unreached_misses(&mut self, queue: &JobQueueRow, claimant: Claimant, turn: &Turn) {
         let turns = &mut self.jobs.turns;
-        let claimed = turns
-            .claimants
-            .get(&claimant)
-            .filter(|_| turn.last_priority.is_some() && !turns.missed.is_empty());
-        let Some(Claimed { limit, listed, .. }) = claimed else { return };
+        let claimed = turns.claimants.get(&claimant).filter(|_| !turns.missed.is_empty());
+        let Some((Claimed { limit, listed, .. }, priority)) = claimed.zip(turn.last_priority) else { return };
         let unreached = listed.iter().filter(|window| !turn.changes.contains_key(*window));
-        let jobs: Vec<_> =
-            unreached.filter_map(|window| turns.claim(*limit, window, claimant)?.job).collect();
-        for job in jobs {
+        let claims = unreached.filter_map(|window| turns.claim(*limit, window, claimant));
+        let behind: Vec<_> = claims.filter(|claim| claim.is_far_behind(queue, priority)).collect();
+        for job in behind.into_iter().filter_map(|claim| claim.job) {
             turns.missed.remove(&job);
         }
     }
