@@ -20,10 +20,8 @@ function record({ name, nesting, skip, details }, outcome) {
   appendFileSync(report, `${JSON.stringify([fullName, skip ? 'skipped' : outcome, cause])}\n`)
 }
 
-// Node 20 has no pattern for the tests to skip. It runs a test whose parent matches, so the root must not.
-const alternatives = leftOut.map((name) => name.replace(/[^\w ]/g, '\\$&')).join('|')
-const testNamePatterns = leftOut.length > 0 ? [new RegExp(`^(?!(<root>|${alternatives})$)`)] : undefined
-const events = run({ files: [file], testNamePatterns })
+const testSkipPatterns = leftOut.map((name) => new RegExp(`^${RegExp.escape(name)}$`))
+const events = run({ files: [file], testSkipPatterns })
 events.on('test:start', ({ name, nesting }) => (enclosing[nesting] = name))
 events.on('test:pass', (test) => record(test, 'passed'))
 events.on('test:fail', (test) => record(test, 'failed'))

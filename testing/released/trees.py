@@ -1,5 +1,6 @@
 """Checkouts of a release, in which its tests find either its own SDKs or the new ones at the usual paths."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -12,10 +13,8 @@ WORK = TARGET / "released-tests"
 # Some tests find the server's process by this file name.
 SERVER = WORK / "millpond"
 
-# The tests of every release use the packages that the checkout has installed.
+# The tests of every release use the packages that the checkout has installed for these.
 NPM_PROJECTS = (
-    "sdk/typescript",
-    "sdk/typescript/test/support/node22",
     "sdk/typescript/test/support/orms",
     "sdk/typescript/test/support/runners",
     "crates/dashboard/browser",
@@ -55,7 +54,7 @@ class Tree:
         return sorted(str(file.relative_to(tests)) for file in tests.glob(pattern))
 
     def prepare(self) -> None:
-        marker = self.path / ".commit"
+        marker = self.path / ".checked-out"
         if not marker.exists() or marker.read_text() != self.release.commit:
             self._check_out()
             marker.write_text(self.release.commit)
@@ -72,6 +71,8 @@ class Tree:
         (self.path / "target/debug").symlink_to(TARGET / "debug")
         for project in NPM_PROJECTS:
             (self.path / project / "node_modules").symlink_to(ROOT / project / "node_modules")
+        # A release's SDK and tests are written for the major versions in its own lockfile.
+        subprocess.run([ROOT / "scripts/node-modules", self.path / "sdk/typescript"], check=True)
         if self.sdk == "own":
             subprocess.run(["npm", "run", "--silent", "build"], cwd=self.path / "sdk/typescript", check=True)
 
@@ -81,6 +82,17 @@ class Tree:
             shutil.copytree(ROOT / directory, self.path / directory)
         for file in ["sdk/typescript/package.json", *self.release.replaced]:
             shutil.copy(ROOT / file, self.path / file)
+        self._link_new_dependencies()
+
+    def _link_new_dependencies(self) -> None:
+        """Gives the new TypeScript SDK its runtime dependencies, as an upgrade would."""
+        for name in json.loads((ROOT / "sdk/typescript/package.json").read_text())["dependencies"]:
+            package = f"sdk/typescript/node_modules/{name}"
+            link = self.path / package
+            if not link.is_symlink():
+                shutil.rmtree(link, ignore_errors=True)
+                link.parent.mkdir(exist_ok=True)
+                link.symlink_to(ROOT / package)
 
     def _forward(self, old: str, new: list[str]) -> None:
         """Writes a module at the old path that exports the new ones."""
