@@ -50,7 +50,7 @@ build_typescript() {
 }
 
 prepare_typescript_tests() {
-    scripts/node-modules sdk/typescript/test/support/{node22,orms,runners} crates/dashboard/browser && build_typescript
+    scripts/node-modules sdk/typescript/test/support/{orms,runners} crates/dashboard/browser && build_typescript
 }
 
 # The browser tests start their servers with the SDK's test support.

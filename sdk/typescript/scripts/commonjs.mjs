@@ -1,6 +1,6 @@
 // Converts the compiler's output to CommonJS, for each entry point that has a `require` condition. It serves the loaders
-// that cannot require an ES module: Jest, and Node before 20.19 and 22.12. The others match `module` or `module-sync`,
-// so a program that mixes `import` and `require` has one copy of the SDK.
+// that cannot require an ES module, such as Jest. The others match `module` or `module-sync`, so a program that mixes
+// `import` and `require` has one copy of the SDK.
 
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join, posix } from 'node:path'
@@ -13,7 +13,7 @@ const ESM_ONLY = ['serialize-error']
 const sdk = fileURLToPath(new URL('..', import.meta.url))
 const read = (path) => readFileSync(join(sdk, path), 'utf8')
 const write = (path, text) => writeFileSync(join(sdk, path), text)
-const output = { platform: 'node', format: 'cjs', target: 'node20' }
+const output = { platform: 'node', format: 'cjs', target: 'node26' }
 const inMemory = { ...output, absWorkingDir: sdk, bundle: true, metafile: true, write: false, outdir: 'unused' }
 
 /** Writes FILE.cjs beside FILE.js, so that the entry points share their modules and relative paths still apply. */

@@ -7,7 +7,7 @@ import { SnoozeError, TerminalError } from 'millpond'
 import { Millpond as EdgeMillpond } from 'millpond/edge'
 
 import { useApps, work } from './support/apps.mjs'
-import { eventually, withResolvers } from './support/wait.mjs'
+import { eventually } from './support/wait.mjs'
 
 const { fixture, newApp, newName, proxiedApp } = useApps()
 const HOUR_MS = 3_600_000
@@ -40,7 +40,7 @@ async function workShared(t, task) {
 async function occupy(t, options, handler) {
   const app = fixture.millpond
   const limit = app.limit(newName(), { concurrency: 1 })
-  const started = withResolvers()
+  const started = Promise.withResolvers()
   const task = app.task(newName(), { limit, retryDelayMs: HOUR_MS, logFailures: false, ...options }, (_, job) => {
     started.resolve()
     return handler(job)
@@ -57,7 +57,7 @@ async function occupy(t, options, handler) {
 describe('the end of an attempt', { concurrency: true }, () => {
   for (const [name, { handler = untilAborted, end }] of Object.entries(ENDINGS)) {
     test(`a job that ${name} frees its place`, async (t) => {
-      const gate = withResolvers()
+      const gate = Promise.withResolvers()
       const occupied = await occupy(t, {}, (job) => gate.promise.then(() => handler(job)))
       assert.equal((await occupied.limit.get()).active, 1)
       assert.equal((await occupied.waiting.get()).state, 'created')
@@ -73,7 +73,7 @@ describe('the end of an attempt', { concurrency: true }, () => {
   })
 
   test('a cancelled handler keeps its place until it returns', async (t) => {
-    const gate = withResolvers()
+    const gate = Promise.withResolvers()
     const { limit, job, waiting } = await occupy(t, {}, () => gate.promise)
     await job.cancel()
     assert.equal((await limit.get()).active, 1)
@@ -163,7 +163,7 @@ describe('a drain of a job queue', { concurrency: true }, () => {
   test('waits for a handler of its own client only with a job that could start', async (t) => {
     const { app, proxy } = await proxiedApp(t)
     const [busy, empty, paused, waiting] = await limitedQueues(app, { concurrency: 1 }, 1, 0, 1, 1)
-    const [started, gate] = [withResolvers(), withResolvers()]
+    const [started, gate] = [Promise.withResolvers(), Promise.withResolvers()]
     await busy.work(() => (started.resolve(), gate.promise))
     await started.promise
     await paused.pause()
@@ -182,7 +182,7 @@ describe('a drain of a job queue', { concurrency: true }, () => {
 
   test('does not wait for a handler of its own client if the rate holds its job back', async (t) => {
     const [busy, waiting] = await limitedQueues(newApp(t), { concurrency: 20, max: 1, perMs: 3_600_000 }, 1, 1)
-    const [started, gate] = [withResolvers(), withResolvers()]
+    const [started, gate] = [Promise.withResolvers(), Promise.withResolvers()]
     await busy.work(() => (started.resolve(), gate.promise))
     await started.promise
     await waiting.work(() => {}, drain)

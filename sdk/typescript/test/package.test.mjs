@@ -12,7 +12,6 @@ import { DATABASE_APP, exerciseDatabase } from './app/example-database.mjs'
 import { exerciseHono } from './app/example-hono.mjs'
 import { exerciseEmails } from './convex/example-emails.mjs'
 import { env, offlineProject, platformArchive, platformPackage, run, sdkArchive, version } from './support/archives.mjs'
-import { referenceNode } from './support/node22.mjs'
 import { startPostgres } from './support/postgres.mjs'
 import { repository, temporaryDirectory } from './support/server.mjs'
 
@@ -70,7 +69,7 @@ describe('the packed SDK', () => {
     const script = "console.log(typeof require('millpond').Millpond, typeof require('millpond/pg-boss').PgBoss)"
     // The flag selects the CommonJS build.
     for (const flags of [[], ['--no-experimental-require-module']]) {
-      assert.equal((await run(project, referenceNode(), ...flags, '-e', script)).stdout, 'function function\n')
+      assert.equal((await run(project, process.execPath, ...flags, '-e', script)).stdout, 'function function\n')
     }
   })
 

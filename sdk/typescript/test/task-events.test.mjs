@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
 import { useApps, work } from './support/apps.mjs'
-import { eventually, withResolvers } from './support/wait.mjs'
+import { eventually } from './support/wait.mjs'
 
 const { fixture, newApp, newName, proxiedApp } = useApps()
 const AT_ONCE = { retryDelayMs: 0, retryBackoff: false, logFailures: false }
@@ -38,7 +38,7 @@ test("each run starts with an event, and a task's listeners get only its own", a
 })
 
 test('events keep their order when a retry overtakes the response to its failure', async (t) => {
-  const retrying = withResolvers()
+  const retrying = Promise.withResolvers()
   const { app } = await proxiedApp(t, { delay: ({ verbs }) => verbs.includes('fail') && retrying.promise })
   const task = app.task(newName(), AT_ONCE, (_, job) => (job.retryCount ? retrying.resolve() : assert.fail()))
   const seen = record(task)
@@ -52,7 +52,7 @@ test('each job of a batch has the event, and the handler does not wait for its l
   const app = newApp(t)
   const queue = app.jobQueue((await fixture.newQueue()).name)
   await queue.sendAll([{ data: 1 }, { data: 2 }])
-  const [handled, seen] = [withResolvers(), []]
+  const [handled, seen] = [Promise.withResolvers(), []]
   app.on('started', ({ job }) => handled.promise.then(() => seen.push(job.data)))
   await queue.workBatches(() => handled.resolve(), { batchSize: 2, drain: true })
   assert.deepEqual(seen, [1, 2])

@@ -5,14 +5,14 @@ import { once } from 'node:events'
 import { test } from 'node:test'
 
 import { useApps, work } from './support/apps.mjs'
-import { eventually, withResolvers } from './support/wait.mjs'
+import { eventually } from './support/wait.mjs'
 
 const { newApp, newName, proxiedApp } = useApps()
 const lastWatch = (proxy) => JSON.parse(proxy.requests.findLast(({ verbs }) => verbs.includes('watch'))?.body ?? '{}')
 
 test('a full worker starts, neither leases nor watches, and resumes when a slot is free', async (t) => {
   const { app, proxy } = await proxiedApp(t)
-  const gate = withResolvers()
+  const gate = Promise.withResolvers()
   const tasks = [1, 2, 3].map(() => app.task(newName(), () => gate.promise))
   const jobs = await app.enqueueAll([0, 0, 0, 1, 1, 1].map((index) => tasks[index].prepare()))
   const activeCount = async () =>
@@ -64,7 +64,7 @@ test('a drain under a cap of one finishes workflows that call tasks', async (t) 
 for (const ending of ['times out', 'is cancelled']) {
   test(`a workflow that ${ending} keeps its slot until its handler returns`, async (t) => {
     const app = newApp(t)
-    const [started, aborted, gate] = [1, 2, 3].map(() => withResolvers())
+    const [started, aborted, gate] = [1, 2, 3].map(() => Promise.withResolvers())
     const options = { retryLimit: 0, logFailures: false, timeoutMs: ending === 'times out' ? 50 : undefined }
     let isRunning = false
     const slow = app.workflow(newName(), options, async (_, job) => {

@@ -64,7 +64,7 @@ async function options<Build>(
     bundle: true,
     platform: 'node',
     format: 'esm',
-    target: 'node20',
+    target: 'node26',
     sourcemap: 'inline',
     sourcesContent: false,
     banner: { js: BANNER },

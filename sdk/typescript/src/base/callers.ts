@@ -1,4 +1,4 @@
-/** Finds a caller without an `AsyncLocalStorage`, which slows every promise of the process before Node 24. */
+/** Finds a caller on the stack. An `AsyncLocalStorage` would also match work that the caller starts but does not await. */
 
 /** Returns the names of the functions that have called this one, or that await its callers. */
 export function callerNames(): string[] {

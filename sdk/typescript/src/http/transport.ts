@@ -6,7 +6,7 @@
 import type { Socket } from 'node:net'
 import { rootCertificates } from 'node:tls'
 // Bun replaces the bare name `undici` with an incomplete implementation.
-import { buildConnector, Client, Pool, type Dispatcher } from 'undici/index.js'
+import { buildConnector, Client, errors, Pool, type Dispatcher } from 'undici/index.js'
 
 import type { Attachment } from '../attached/index.js'
 import { clearTimeout, globalTimersAreFake, setDeadline, setTimeout } from '../base/clock.js'
@@ -24,8 +24,10 @@ import {
 /** Maximum connections for calls without a signal; further calls wait for a free one. */
 const SHARED_CONNECTIONS = 64
 const CONNECT_TIMEOUT_MS = 10_000
+/** Cancelling a request half-closes its connection, which needs HTTP/1.1. */
+const HTTP_1 = { allowH2: false }
 /** Each request has a deadline. undici's own timeouts run on the global timers, which a test can fake. */
-const NO_TIMEOUTS: Client.Options = { headersTimeout: 0, bodyTimeout: 0 }
+const CLIENT_OPTIONS: Client.Options = { ...HTTP_1, headersTimeout: 0, bodyTimeout: 0 }
 /** How long a cancelled request waits for the server to respond or to close the connection. */
 const CANCEL_TIMEOUT_MS = 2000
 
@@ -67,10 +69,10 @@ export class Transport implements Exchanger {
             socketPath = attached.socketPath
             return buildConnector({ socketPath, timeout: 0 })(options, done)
           }
-        : buildConnector({ ...trust, timeout: 0 })
+        : buildConnector({ ...HTTP_1, ...trust, timeout: 0 })
     )
     this.#shared = new Pool(origin, {
-      ...NO_TIMEOUTS,
+      ...CLIENT_OPTIONS,
       connect: this.#connector,
       connections: SHARED_CONNECTIONS
     })
@@ -148,7 +150,7 @@ export class Transport implements Exchanger {
         done(...result)
       })
     }
-    const connection: Dedicated = { client: new Client(this.#origin, { ...NO_TIMEOUTS, connect }) }
+    const connection: Dedicated = { client: new Client(this.#origin, { ...CLIENT_OPTIONS, connect }) }
     this.#dedicated.push(connection)
     return connection
   }
@@ -165,7 +167,7 @@ export class Transport implements Exchanger {
       let headers: Response['headers']
       let expired: Error | undefined
       /** Set once the request is being written. */
-      let cancel: ((cause?: Error) => void) | undefined
+      let cancel: ((cause: Error) => void) | undefined
       const expire = () => {
         expired = new Error('the call timed out')
         const error = this.#failure(expired, cancel !== undefined)
@@ -179,25 +181,23 @@ export class Transport implements Exchanger {
       }
       let clearDeadline = setDeadline(deadline, expire)
       dispatcher.dispatch(request, {
-        onConnect(abort) {
-          if (expired) return abort(expired)
-          cancel = abort
-          onSend?.(abort)
+        onRequestStart(controller) {
+          if (expired) return controller.abort(expired)
+          cancel = (cause) => controller.abort(cause)
+          onSend?.(() => controller.abort(new errors.RequestAbortedError()))
         },
-        onHeaders(code, raw) {
+        onResponseStart(_, code, received) {
           status = code
-          if (status >= 300) headers = parseHeaders(raw)
-          return true
+          if (status >= 300) headers = lastValues(received)
         },
-        onData(chunk) {
+        onResponseData(_, chunk) {
           chunks.push(chunk)
-          return true
         },
-        onComplete() {
+        onResponseEnd() {
           clearDeadline()
           resolve({ status, headers, body: Buffer.concat(chunks) })
         },
-        onError: (cause: NodeJS.ErrnoException) => {
+        onResponseError: (_, cause: NodeJS.ErrnoException) => {
           clearDeadline()
           if (cause.code === 'ENOENT') this.#attached?.recheck()
           // A write that fails with EPIPE means that the server never received the whole request.
@@ -214,10 +214,9 @@ export class Transport implements Exchanger {
   }
 }
 
-/** Takes a list in which each value follows its name. */
-function parseHeaders(raw: readonly (Buffer | string)[] | null): Map<string, string> {
-  const texts = (raw ?? []).map(String)
-  return new Map(texts.flatMap((name, index) => (index % 2 ? [] : [[name.toLowerCase(), texts[index + 1] ?? '']])))
+/** Keeps the last value of a repeated header. */
+function lastValues(headers: Dispatcher.ResponseData['headers']): Map<string, string> {
+  return new Map(Object.entries(headers).map(([name, value]) => [name, [value].flat().at(-1) ?? '']))
 }
 
 /** Ends a connection attempt that gets no answer, which would otherwise occupy a place in the pool for minutes. */

@@ -50,9 +50,7 @@ export function checkTimeZone(zone: unknown): string {
   return zone
 }
 
-function parseCron(expression: string, zone: string, currentDate: Date): CronExpression {
-  // Before Node 22, an offset is a valid zone only in the form UTC+05:30.
-  const tz = zone.replace(/^([+-]\d\d):?(\d\d)?$/, (_, hours: string, minutes = '00') => `UTC${hours}:${minutes}`)
+function parseCron(expression: string, tz: string, currentDate: Date): CronExpression {
   return CronExpressionParser.parse(expression, { tz, currentDate })
 }
 

@@ -13,7 +13,7 @@ import { temporaryDirectory } from '../support/server.mjs'
 const modules = resolve(import.meta.dirname, '../../node_modules')
 /** Installed by `scripts/test-support.sh`. */
 const runners = resolve(import.meta.dirname, '../support/runners/node_modules')
-/** Node as it was before 20.19 and 22.12. */
+/** Makes Node load the CommonJS build, as Jest does. */
 const WITHOUT_REQUIRE_ESM = '--no-experimental-require-module'
 const ESM_ONLY_ENTRIES = ['app', 'edge', 'notusbase', 'workpool']
 

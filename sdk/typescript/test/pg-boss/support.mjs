@@ -7,7 +7,6 @@ import { after, before } from 'node:test'
 import { promisify } from 'node:util'
 import { PgBoss } from 'millpond/pg-boss'
 
-import { referenceNode } from '../support/node22.mjs'
 import { startServer } from '../support/server.mjs'
 import { eventually } from '../support/wait.mjs'
 
@@ -71,7 +70,7 @@ export function gate() {
 export async function onReference(module, name, ...args) {
   const script = join(import.meta.dirname, 'reference/run.mjs')
   const options = { maxBuffer: 2 ** 28 }
-  const { stdout } = await promisify(execFile)(referenceNode(), [script, module, name, JSON.stringify(args)], options)
+  const { stdout } = await promisify(execFile)(process.execPath, [script, module, name, JSON.stringify(args)], options)
   return JSON.parse(stdout)
 }
 

@@ -15,7 +15,6 @@ import {
   sdkArchive
 } from '../support/archives.mjs'
 import { application, assertWorks, packWrapper } from '../support/deployed.mjs'
-import { referenceNode } from '../support/node22.mjs'
 import { writeProject } from '../support/project.mjs'
 
 const modules = resolve(import.meta.dirname, '../../node_modules')
@@ -48,7 +47,7 @@ test("gives require() the adapter's exports, and the version of pg-boss", async 
   const script = `
     require('node:assert').deepStrictEqual({ ...require('pg-boss') }, { ...require('millpond/pg-boss') })
     console.log(require('wrapper').PgBoss.name, require('pg-boss/package.json').version)`
-  assert.equal((await run(project, referenceNode(), '-e', script)).stdout, `PgBoss ${pgBossVersion}\n`)
+  assert.equal((await run(project, process.execPath, '-e', script)).stdout, `PgBoss ${pgBossVersion}\n`)
 })
 
 for (const resolution of [

@@ -20,7 +20,6 @@ import {
   WORKED
 } from '../support/deployed.mjs'
 import { startMock } from '../support/mock.mjs'
-import { referenceNode } from '../support/node22.mjs'
 import { freePort, startPostgres } from '../support/postgres.mjs'
 import { startCommand, writeProject } from '../support/project.mjs'
 import { temporaryDirectory } from '../support/server.mjs'
@@ -77,7 +76,7 @@ const SOURCES = {
     import webpack from 'webpack'
     const module = process.argv[2] === 'main.mjs'
     const output = { path: import.meta.dirname + '/out', filename: process.argv[2], module }
-    const config = { mode: 'production', target: 'node20', entry: './main.mjs', output, experiments: { outputModule: module } }
+    const config = { mode: 'production', target: 'node26', entry: './main.mjs', output, experiments: { outputModule: module } }
     webpack(config, (error, stats) => {
       if (error) throw error
       // node-postgres has an optional native driver.
@@ -104,10 +103,8 @@ const nitro = (build, settings, base = 'export default {}') => ({
   output: '.output',
   server: 'server/index.mjs'
 })
-const nitroCandidate = (base) => ({
-  ...nitro([referenceNode(), 'node_modules/nitro/dist/cli/index.mjs'], "serverDir: 'server'", base),
-  node: referenceNode()
-})
+const nitroCandidate = (base) =>
+  nitro([process.execPath, 'node_modules/nitro/dist/cli/index.mjs'], "serverDir: 'server'", base)
 
 /** The builds of each directory in bundlers/. Two versions of a framework cannot share a project. */
 const PROJECTS = {
@@ -140,10 +137,15 @@ const INSTALLS = {
   }
 }
 
-async function assertServes(t, script, node = process.execPath) {
+async function assertServes(t, script) {
   const port = await freePort()
   const settings = { ...deployedEnv(await database()), PORT: port, HOST: '127.0.0.1', HOSTNAME: '127.0.0.1' }
-  const server = startCommand([], { runner: [node], program: script, cwd: temporaryDirectory(), env: settings })
+  const server = startCommand([], {
+    runner: [process.execPath],
+    program: script,
+    cwd: temporaryDirectory(),
+    env: settings
+  })
   t.after(() => server.stop('SIGKILL'))
   const post = () => fetch(`http://127.0.0.1:${port}/jobs`, { method: 'POST' }).catch(() => undefined)
   const response = await eventually('the application responds', post)
@@ -172,9 +174,9 @@ function describeBuilds(manager, pins) {
       rmSync(project, { recursive: true })
     })
 
-    for (const [name, { server, main, node }] of builds) {
+    for (const [name, { server, main }] of builds) {
       if (server) {
-        test(`${name} includes the binary`, (t) => assertServes(t, join(deployed[name], server), node))
+        test(`${name} includes the binary`, (t) => assertServes(t, join(deployed[name], server)))
         continue
       }
       test(`${name} asks for a copy of the binary, and works with it`, async () => {

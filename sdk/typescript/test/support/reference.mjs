@@ -1,3 +1,3 @@
-// The pinned pg-boss, for programs outside this package. It needs the Node of node22.mjs.
+// The pinned pg-boss, for programs outside this package.
 
 export { PgBoss as Reference } from 'pg-boss'

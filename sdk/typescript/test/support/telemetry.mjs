@@ -4,7 +4,7 @@ import { context, metrics, propagation, trace } from '@opentelemetry/api'
 import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks'
 import { CompositePropagator, W3CBaggagePropagator, W3CTraceContextPropagator } from '@opentelemetry/core'
 import { MeterProvider, MetricReader } from '@opentelemetry/sdk-metrics'
-import { BasicTracerProvider, InMemorySpanExporter, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-base'
+import { InMemorySpanExporter, SimpleSpanProcessor, TracerProvider } from '@opentelemetry/sdk-trace'
 
 import { eventually } from './wait.mjs'
 
@@ -19,7 +19,7 @@ export function newTelemetry() {
   const reader = new ManualReader()
   const spans = (name) => exporter.getFinishedSpans().filter((span) => name === undefined || span.name === name)
   return {
-    tracerProvider: new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }),
+    tracerProvider: new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter })] }),
     meterProvider: new MeterProvider({ readers: [reader] }),
     spans,
     /** Waits until `count` spans of this name have ended, and returns them. */

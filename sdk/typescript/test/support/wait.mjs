@@ -31,10 +31,3 @@ export async function beforeTimers(promise, ...delaysMs) {
     ended.abort()
   }
 }
-
-/** `Promise.withResolvers`, which Node 20 lacks. */
-export function withResolvers() {
-  let resolve
-  const promise = new Promise((given) => (resolve = given))
-  return { promise, resolve }
-}

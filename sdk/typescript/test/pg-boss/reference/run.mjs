@@ -1,4 +1,4 @@
-// Runs a function against npm's pg-boss, which needs a newer Node than the SDK does, and prints its result as JSON.
+// Runs a function against npm's pg-boss and prints its result as JSON.
 
 import * as library from 'pg-boss'
 

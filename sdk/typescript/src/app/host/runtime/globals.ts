@@ -7,8 +7,6 @@ import { types } from 'node:util'
 export function installGlobals(): void {
   provide(globalThis, {
     self: globalThis,
-    // With Cloudflare's user agent, packages such as pg would import cloudflare:sockets.
-    navigator: { userAgent: `Node.js/${parseInt(process.versions.node)}`, language: 'en', languages: ['en'] },
     scheduler,
     reportError: (error: unknown) => console.error(error),
     IdentityTransformStream,

@@ -1,6 +1,6 @@
 /** Calls in both directions over a message port. */
 
-import { receiveMessageOnPort, type MessagePort, type TransferListItem } from 'node:worker_threads'
+import { receiveMessageOnPort, type MessagePort, type Transferable } from 'node:worker_threads'
 
 import { messageOf } from '../../../base/errors.js'
 
@@ -29,7 +29,7 @@ export class Rpc<Remote extends Methods<Remote>> {
   call<Name extends keyof Remote>(
     method: Name,
     argument: Argument<Remote[Name]>,
-    transfer?: TransferListItem[]
+    transfer: Transferable[] = []
   ): Promise<Result<Remote[Name]>> {
     return new Promise((resolve, reject) => {
       if (this.#closed) throw this.#closed

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Writable } from 'node:stream'
-import { MessageChannel, Worker, type MessagePort, type TransferListItem } from 'node:worker_threads'
+import { MessageChannel, Worker, type MessagePort, type Transferable } from 'node:worker_threads'
 
 import { messageOf } from '../../../base/errors.js'
 import { describeError } from './describe.js'
@@ -89,7 +89,7 @@ export class Thread<Remote extends Methods<Remote>> {
   call<Name extends keyof Remote>(
     method: Name,
     argument: Argument<Remote[Name]>,
-    transfer?: TransferListItem[]
+    transfer?: Transferable[]
   ): Promise<Result<Remote[Name]>> {
     return this.#rpc.call(method, argument, transfer)
   }

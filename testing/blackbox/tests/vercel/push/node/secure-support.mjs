@@ -49,9 +49,8 @@ export function createAuthority (name) {
 export const authority = createAuthority('Millpond test CA')
 
 // Makes `fetch` trust the CA, with verification still on. Node reads NODE_EXTRA_CA_CERTS only at startup, before
-// the CA exists, and Node 20 has no `tls.setDefaultCACertificates`.
-const { connect } = tls
-tls.connect = (options, ...rest) => connect({ ...options, ca: authority.cert }, ...rest)
+// the CA exists.
+tls.setDefaultCACertificates([authority.cert])
 
 let schemas = 0
 

@@ -1,4 +1,4 @@
-// The transactions of Prisma 8 and Neon's driver. scripts/soak/newer-runtimes runs this on Node 22.
+// The transactions of Prisma 8 and Neon's driver. scripts/soak/orms runs this.
 
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
