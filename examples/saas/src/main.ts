@@ -6,9 +6,9 @@ import type { AddressInfo } from 'node:net'
 import { pipeline, Readable } from 'node:stream'
 import { z } from 'zod'
 
-import { createTables, db } from './db.js'
-import { route, type Reply } from './routes.js'
-import { app } from './tasks.js'
+import { createTables, db } from './db.ts'
+import { route, type Reply } from './routes.ts'
+import { app } from './tasks.ts'
 
 function errorReply(error: unknown): Reply {
   if (error instanceof z.ZodError) return [400, { error: z.prettifyError(error) }]

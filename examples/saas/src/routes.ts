@@ -7,11 +7,11 @@ import { eq } from 'drizzle-orm'
 import { MillpondError } from 'millpond'
 import { z } from 'zod'
 
-import { db, tenants } from './db.js'
+import { db, tenants } from './db.ts'
 import {
   app, Decision, ForTenant, importContact, issueInvoice, NewInvoice, NewRefund, refund, summarizeImport, welcome,
   writeStatement
-} from './tasks.js'
+} from './tasks.ts'
 
 export type Reply = [status: number, body: object] | Response
 

@@ -6,7 +6,7 @@ import { and, eq, lt } from 'drizzle-orm'
 import { Millpond, SignalTimeoutError, TerminalError } from 'millpond'
 import { z } from 'zod'
 
-import { contacts, databaseUrl, db, invoices, refunds, tenants } from './db.js'
+import { contacts, databaseUrl, db, invoices, refunds, tenants } from './db.ts'
 
 // Without the URL of a separate server, the SDK runs one on the database. It reads MILLPOND_API_KEY by itself.
 const url = process.env.MILLPOND_URL

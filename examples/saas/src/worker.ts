@@ -1,7 +1,7 @@
 // Works the tasks, for a web process that runs with `--web`.
 
-import { createTables, db } from './db.js'
-import { app } from './tasks.js'
+import { createTables, db } from './db.ts'
+import { app } from './tasks.ts'
 
 await createTables()
 await app.work()
