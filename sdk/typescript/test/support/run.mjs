@@ -2,6 +2,7 @@
 // Runs test files in the order given, each once. `node --test` sorts them, so a long file could start last and run alone.
 // If JUNIT_REPORT is set, also writes JUnit XML to that path.
 
+import { subscribe } from 'node:diagnostics_channel'
 import { createWriteStream, mkdirSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { PassThrough } from 'node:stream'
@@ -21,7 +22,19 @@ if (files.length === 0) {
 // Every Node process would parse these certificates as it starts, and the tests connect only to loopback.
 delete process.env.NODE_EXTRA_CA_CERTS
 
-const events = run({ files: [...new Set(files)], concurrency: Number(slots), timeout: FILE_TIMEOUT_MS })
+// The `timeout` of `run` applies to each test, so it would not end a file that leaves a socket or a timer open.
+subscribe('child_process', (message) => {
+  const child = /** @type {{ process: import('node:child_process').ChildProcess }} */ (message).process
+  const timer = setTimeout(() => {
+    console.error(`${child.spawnargs.at(-1)} timed out after ${FILE_TIMEOUT_MS} ms`)
+    child.kill('SIGKILL')
+    // A process that the file started can still hold its pipes.
+    for (const pipe of [child.stdout, child.stderr]) pipe?.destroy()
+  }, FILE_TIMEOUT_MS)
+  child.once('close', () => clearTimeout(timer))
+})
+
+const events = run({ files: [...new Set(files)], concurrency: Number(slots) })
 events.on('test:fail', () => (process.exitCode = 1))
 const printing = pipeline(events.pipe(new spec()), process.stdout, { end: false })
 
