@@ -121,7 +121,7 @@ pub struct DeliveryRow {
     pub job: Option<Arc<JobRow>>,
     /// Whether the job is in the ready or the deferred [index](crate::job::JobIndex), according to its state.
     pub listed: bool,
-    /// What replaces `entered` in that index. Set only while the job is listed and ready.
+    /// What replaces `entered` in that index. Set only while the job is ready, and listed or parked at a named limit.
     pub turn: Option<Sequence>,
 }
 

@@ -308,11 +308,15 @@ pub(super) fn check(stored: &Stored) -> Verdict {
     Ok(())
 }
 
-/// Checks that only jobs in the ready index have a turn there: their own, or in a fair queue one that no other lane has.
+/// Checks that jobs in the ready index have a turn there: their own, or in a fair queue one that no other lane has. The
+/// only other job with a turn is a fair lane's head that waits for a named limit.
 fn check_turns(stored: &Stored) -> Verdict {
     let mut taken = BTreeSet::new();
     for job in stored.jobs.values() {
         let is_right = match job.delivery.turn {
+            turn @ Some(_) if job.is_fair && matches!(job.aside(), Some(Aside::Place | Aside::Room)) => {
+                taken.insert(turn)
+            }
             turn if !(job.is_ready() && job.delivery.listed) => turn.is_none(),
             turn if job.is_fair => turn.is_some() && taken.insert(turn),
             turn => turn == job.row.turn,

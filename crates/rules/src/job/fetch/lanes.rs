@@ -5,7 +5,7 @@
 //!
 //! Jobs sort by creation unless they have a turn. A snoozed job takes one when it is due, which puts it behind every ready
 //! job. In a fair queue each lane has one, which its head holds. The lane keeps it until it has started as many jobs as
-//! its weight, so a lane whose head is cancelled or overtaken loses nothing.
+//! its weight, so a lane whose head is cancelled, overtaken or parked at a named limit loses nothing.
 
 use crate::apply::RuleResult;
 use crate::id::Sequence;
@@ -26,7 +26,7 @@ pub(in crate::job) struct Touched<'a> {
     head: Option<JobRef>,
 }
 
-/// Whether a job is in the ready index, and its turn there.
+/// Whether a job is in the ready index, and its turn there or on its return.
 #[derive(Clone, Copy, Default)]
 pub(in crate::job) struct Listing {
     pub(in crate::job) is_listed: bool,
@@ -125,7 +125,11 @@ impl Transaction<'_> {
             job.state() == JobState::Active || matches!(job.aside(), Some(Aside::Cost(_)))
         });
         let in_lanes = self.each(lanes, |transaction, lane| transaction.relist_lane(lane, uses_turn))?;
-        let new = new.filter(|job| !job.aside().is_some_and(Aside::is_unlisted));
+        if let Some(aside) = new.and_then(Job::aside).filter(|aside| aside.is_unlisted()) {
+            // From the back of the round, it would leave the room that it has claimed idle until the round ends.
+            let as_head = in_lanes.into_iter().find(|listing| listing.is_listed && aside.waits_for_room());
+            return Ok(Listing { is_listed: false, turn: as_head.and_then(|listing| listing.turn) });
+        }
         let Some(new) = new.filter(|job| job.is_due() && !job.row.detached) else {
             return Ok(Listing::default());
         };

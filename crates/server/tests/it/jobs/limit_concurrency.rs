@@ -253,24 +253,67 @@ async fn a_kept_turn_takes_only_one_place() {
     assert_eq!(jobs.start_in_r(&[3, 4, 5, 6].map(|data| in_group(data, "a"))).await, json!([3, 4, 5]));
 }
 
+async fn sharing_with_a_fair_queue(settings: Value) -> Jobs {
+    let jobs = Jobs::sharing(json!({ "fair": true, "tier_weights": { "paid": 3 } }), false).await;
+    jobs.put_model(settings).await.ok();
+    jobs
+}
+
+async fn run_one(jobs: &Jobs) -> Value {
+    let job = jobs.call("fetch", json!({})).await.ok()["jobs"][0].take();
+    assert!(jobs.settle("complete", &job["id"]).await);
+    job["data"].clone()
+}
+
 #[tokio::test]
-async fn a_kept_turn_lasts_until_a_fair_queue_reaches_its_group() {
-    let jobs = Jobs::sharing(json!({ "fair": true }), false).await;
-    jobs.put_model(json!({ "group_concurrency": 1 })).await.ok();
+async fn a_fair_queue_uses_a_kept_turn_before_the_rest_of_its_round() {
+    let jobs = sharing_with_a_fair_queue(json!({ "group_concurrency": 1 })).await;
     miss_a_turn(&jobs, &["a"]).await;
     let others = ["x", "y", "z"].repeat(4).into_iter().map(|group| in_group(3, group));
     jobs.call("send", json!({ "jobs": others.collect::<Vec<_>>() })).await.ok();
-    let mut started = Vec::new();
-    for _ in 0..4 {
-        jobs.call_on("r", "purge", json!({ "states": ["active"] })).await.ok();
-        jobs.start_in_r(&[in_group(1, "a")]).await;
-        jobs.renew(&json!(0), json!([])).await;
-        let job = jobs.call("fetch", json!({})).await.ok()["jobs"][0].take();
-        jobs.pass(2).await;
-        assert!(jobs.settle("complete", &job["id"]).await);
-        started.push(job["data"].clone());
+    jobs.call_on("r", "purge", json!({ "states": ["active"] })).await.ok();
+    assert_eq!(jobs.start_in_r(&[in_group(1, "a")]).await, json!([]));
+    assert_eq!(run_one(&jobs).await, json!(2));
+    assert_eq!(jobs.start_in_r(&[]).await, json!([1]));
+}
+
+#[tokio::test]
+async fn a_group_that_waits_for_its_place_keeps_the_rest_of_its_turn_across_a_restart() {
+    let jobs = sharing_with_a_fair_queue(json!({ "group_concurrency": 1 })).await;
+    let paid = [1, 2, 3, 4].map(|data| json!({ "data": data, "group": { "id": "a", "tier": "paid" } }));
+    let others = [(5, "x"), (6, "y"), (7, "z")].map(|(data, group)| in_group(data, group));
+    jobs.call("send", json!({ "jobs": paid.into_iter().chain(others).collect::<Vec<_>>() })).await.ok();
+    let started = jobs.call("fetch", json!({ "max_jobs": 2 })).await.ok()["jobs"].take();
+    assert_eq!(field(&started, "data"), json!([1, 5]));
+
+    let jobs = jobs.restart(1).await;
+    assert!(jobs.settle("complete", &started[0]["id"]).await);
+    for data in [2, 3, 6, 7, 4] {
+        assert_eq!(run_one(&jobs).await, json!(data));
     }
-    assert!(started.contains(&json!(2)), "{started:?}");
+}
+
+#[tokio::test]
+async fn a_busy_worker_keeps_the_turn_of_the_job_that_its_fair_queue_serves_first() {
+    let jobs = sharing_with_a_fair_queue(json!({ "concurrency": 2, "group_concurrency": 1 })).await;
+    // The oldest job of `q` is in group b, which has had its turn.
+    let sent = [(0, "b"), (3, "b"), (2, "a")].map(|(data, group)| in_group(data, group));
+    jobs.call("send", json!({ "jobs": sent })).await.ok();
+    assert_eq!(run_one(&jobs).await, json!(0));
+    assert_eq!(jobs.start_in_r(&[in_group(1, "a")]).await, json!([1]));
+    assert_eq!(jobs.start_in_r(&[in_group(1, "b")]).await, json!([1]));
+    let mut started = Vec::new();
+    for _ in 0..8 {
+        jobs.renew(&json!(0), json!([])).await;
+        for job in jobs.call("fetch", json!({})).await.ok()["jobs"].as_array().unwrap() {
+            assert!(jobs.settle("complete", &job["id"]).await);
+            started.push(job["data"].clone());
+        }
+        jobs.pass(2).await;
+        jobs.call_on("r", "purge", json!({ "states": ["active"] })).await.ok();
+        jobs.start_in_r(&[json!({ "data": 1 }), json!({ "data": 1 })]).await;
+    }
+    assert_eq!(json!(started), json!([2, 3]));
 }
 
 #[tokio::test]

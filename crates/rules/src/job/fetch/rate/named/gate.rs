@@ -229,9 +229,11 @@ impl Transaction<'_> {
         let earlier = self.own_claim(limit, &window);
         let is_second =
             gate.is_for_another(&earlier, limit, job) && earlier.priority >= job.delivery.priority;
+        let turn = self.delivery(job.delivery.sequence)?.and_then(|row| row.turn);
         let claim = Claim {
             job: Some(job.delivery.entered),
             priority: job.delivery.priority,
+            position: turn.unwrap_or(job.delivery.entered),
             cost,
             ticket: ticket.min(earlier.ticket),
             is_parked: false,

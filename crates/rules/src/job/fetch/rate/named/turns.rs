@@ -51,6 +51,8 @@ pub(super) struct Claim {
     /// The creation order of the job that waits. Without one, it only keeps a share for the next fetch.
     pub(super) job: Option<Sequence>,
     pub(super) priority: i32,
+    /// The position of that job among the ready jobs of its priority.
+    pub(super) position: Sequence,
     pub(super) cost: u64,
     /// The cost that its claimant has started in this round.
     pub(super) taken: u64,
@@ -70,6 +72,7 @@ impl Claim {
     pub(super) const LAST: Self = Self {
         job: None,
         priority: 0,
+        position: Sequence(0),
         cost: 0,
         taken: 0,
         ticket: u64::MAX,
@@ -79,10 +82,9 @@ impl Claim {
         is_kept: false,
     };
 
-    /// Returns whether its job could wait indefinitely behind one with this priority, which a fetch has started instead. In a
-    /// fair queue, an equal priority delays it by at most a round.
-    fn is_far_behind(&self, queue: &JobQueueRow, priority: i32) -> bool {
-        self.priority < priority || !queue.fair && self.job.is_some()
+    /// Returns whether it could stay unused for long, if a fetch has started a job of this priority without reaching it.
+    fn is_far_behind(&self, priority: i32) -> bool {
+        self.priority < priority || self.job.is_some()
     }
 
     fn rank(&self) -> (Reverse<i32>, u64, u64) {
@@ -324,8 +326,8 @@ impl Core {
                 change.claim.filter(|claim| claim.job.is_some() || has_rival),
             );
         }
-        self.drop_unreached_places(queue, claimant, &turn);
-        self.forget_unreached_misses(queue, claimant, &turn);
+        self.drop_unreached_places(claimant, &turn);
+        self.forget_unreached_misses(claimant, &turn);
         let Some(claimed) = self.jobs.turns.claimants.get(&claimant).filter(|_| has_seen_all) else { return };
         let is_needed = |group: &str| turn.changes.get(group).is_some_and(|change| change.has_seen_job);
         let unneeded: Vec<_> = claimed.listed.iter().filter(|group| !is_needed(group)).cloned().collect();
@@ -343,13 +345,13 @@ impl Core {
     }
 
     /// Ends the claims on groups' places for jobs that are far behind those that a fetch has started.
-    fn drop_unreached_places(&mut self, queue: &JobQueueRow, claimant: Claimant, turn: &Turn) {
+    fn drop_unreached_places(&mut self, claimant: Claimant, turn: &Turn) {
         let turns = &self.jobs.turns;
         let Some((claimed, priority)) = turns.claimants.get(&claimant).zip(turn.last_priority) else {
             return;
         };
         let limit = claimed.limit;
-        let is_behind = |claim: Claim| claim.is_far_behind(queue, priority);
+        let is_behind = |claim: Claim| claim.is_far_behind(priority);
         let is_unreached = |window: &str| {
             !turn.changes.contains_key(window) && turns.claim(limit, window, claimant).is_some_and(is_behind)
         };

@@ -33,6 +33,10 @@ impl Aside {
     pub(in crate::job) fn is_unlisted(self) -> bool {
         self != Self::Ungrouped
     }
+
+    pub(in crate::job) fn waits_for_room(self) -> bool {
+        matches!(self, Self::Place | Self::Room)
+    }
 }
 
 fn prefix(queue: &JobQueueRow, rest: &str) -> JobKey {

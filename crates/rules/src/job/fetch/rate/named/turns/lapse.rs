@@ -10,8 +10,8 @@ use std::time::Duration;
 use super::{Claim, Claimant, Claimed, Turn, Turns};
 use crate::command::Command;
 use crate::id::QueueNumber;
+use crate::job::JobCommand;
 use crate::job::limits::{CLAIM_AFTER_MISS, CLAIM_AFTER_WAIT, PARKED_CLAIMS_MAX};
-use crate::job::{JobCommand, JobQueueRow};
 use crate::planted;
 use crate::state::{Core, Task};
 use crate::time::Timestamp;
@@ -74,7 +74,7 @@ impl Core {
             .collect();
         let missed = claims.iter().map(|(_, claim)| claim).filter(|claim| turns.has_missed(claim));
         let kept =
-            missed.min_by_key(|claim| (Reverse(claim.priority), claim.job)).and_then(|claim| claim.job);
+            missed.min_by_key(|claim| (Reverse(claim.priority), claim.position)).and_then(|claim| claim.job);
         if turns.missed.len() >= PARKED_CLAIMS_MAX {
             turns.missed.retain(|job| Some(*job) == kept);
         }
@@ -90,13 +90,13 @@ impl Core {
     }
 
     /// Lets claims lapse as usual if their jobs are far behind those that a fetch has started.
-    pub(super) fn forget_unreached_misses(&mut self, queue: &JobQueueRow, claimant: Claimant, turn: &Turn) {
+    pub(super) fn forget_unreached_misses(&mut self, claimant: Claimant, turn: &Turn) {
         let turns = &mut self.jobs.turns;
         let claimed = turns.claimants.get(&claimant).filter(|_| !turns.missed.is_empty());
         let Some((Claimed { limit, listed, .. }, priority)) = claimed.zip(turn.last_priority) else { return };
         let unreached = listed.iter().filter(|window| !turn.changes.contains_key(*window));
         let claims = unreached.filter_map(|window| turns.claim(*limit, window, claimant));
-        let behind: Vec<_> = claims.filter(|claim| claim.is_far_behind(queue, priority)).collect();
+        let behind: Vec<_> = claims.filter(|claim| claim.is_far_behind(priority)).collect();
         for job in behind.into_iter().filter_map(|claim| claim.job) {
             turns.missed.remove(&job);
         }
