@@ -1,6 +1,6 @@
 # See docs/operations/install.md. Railway refuses volume instructions and cache mounts, so there are none.
 # The Rust version is the one that the tests run on.
-FROM docker.io/library/rust:1.95-slim-bookworm AS build
+FROM docker.io/library/rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN scripts/build

@@ -23,7 +23,7 @@ defaults:
 
 env:
   # The compiler of release.yml.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 
 jobs:
   test:
@@ -48,12 +48,10 @@ jobs:
           persist-credentials: false
       # Git refuses to read a repository that belongs to another user.
       - run: 'chown -R root: "$GITHUB_WORKSPACE"'
-      # The oldest supported Node, with the npm that the tests are known to pass on.
       - uses: actions/setup-node@48b55a011bda9f5d6aeb4c2d9c7362e8dae4041e # v6.4.0
         with:
-          node-version: 20
+          node-version: 26
           package-manager-cache: false
-      - run: npm install --global npm@11.19.1
       - name: Install Rust and nextest
         run: |
           curl --proto '=https' --fail --silent --show-error --retry 3 https://sh.rustup.rs |
@@ -81,7 +79,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@48b55a011bda9f5d6aeb4c2d9c7362e8dae4041e # v6.4.0
         with:
-          node-version: 24
+          node-version: 26
           package-manager-cache: false
       - name: npm
         working-directory: sdk/typescript

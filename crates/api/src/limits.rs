@@ -18,7 +18,7 @@ pub const BACKOFF_FACTOR_THOUSANDTHS_MAX: u32 = 100_000;
 /// Bounds of the random factor of the backoff, in thousandths.
 pub const BACKOFF_JITTER_THOUSANDTHS_MAX: u32 = 10_000;
 /// Longest wait that a backoff may compute.
-pub const BACKOFF_MAX: Duration = Duration::from_secs(24 * 3_600);
+pub const BACKOFF_MAX: Duration = Duration::from_hours(24);
 /// Bytes of a body sent in binary mode.
 pub const BINARY_BODY_BYTES_MAX: usize = 100 << 20;
 /// Bytes of a JSON request body.
@@ -28,7 +28,7 @@ pub const CONCURRENCY_MAX: u32 = 1_000_000;
 /// Dead letters on one page.
 pub const DEAD_LETTERS_PAGE_MAX: u32 = 100;
 /// Delay of a send or a nack, and a queue's default delay.
-pub const DELAY_MAX: Duration = Duration::from_secs(12 * 3_600);
+pub const DELAY_MAX: Duration = Duration::from_hours(12);
 /// Bytes of a deployment ID. Its triggers' IDs append a hyphen and a number.
 pub const DEPLOYMENT_ID_BYTES_MAX: usize = 250;
 /// Bytes of `meta.display_name`.
@@ -46,7 +46,7 @@ pub const FILTER_BYTES_MAX: usize = 1_024;
 /// Terms of a list's `filter`.
 pub const FILTER_TERMS_MAX: usize = 16;
 /// How long finished messages are kept.
-pub const FINISHED_RETENTION_MAX: Duration = Duration::from_secs(14 * 86_400);
+pub const FINISHED_RETENTION_MAX: Duration = Duration::from_hours(14 * 24);
 /// Bytes of an id inside a resource name.
 pub const ID_BYTES_MAX: usize = 63;
 /// Nesting depth of a JSON payload. Client parsers have depth limits, and a lease response adds four levels.
@@ -91,11 +91,11 @@ pub const QUEUES_PAGE_MAX: u32 = 1_000;
 /// Shortest retention of a queue.
 pub const RETENTION_MIN: Duration = Duration::from_secs(60);
 /// Longest retention of a queue.
-pub const RETENTION_MAX: Duration = Duration::from_secs(14 * 86_400);
+pub const RETENTION_MAX: Duration = Duration::from_hours(14 * 24);
 /// The default grace period during which a rotated secret still signs.
 pub const SECRET_GRACE_DEFAULT: Duration = Duration::from_secs(86_400);
 /// Longest grace period of a rotated secret.
-pub const SECRET_GRACE_MAX: Duration = Duration::from_secs(30 * 86_400);
+pub const SECRET_GRACE_MAX: Duration = Duration::from_hours(30 * 24);
 /// Characters of an invalid value that an error includes.
 pub const SHOWN_VALUE_CHARS_MAX: usize = 100;
 /// Bytes of a trigger's target.
@@ -107,7 +107,7 @@ pub const TRIGGER_DELIVERIES_MAX: u32 = 1_000_000;
 /// Shortest retry delay after a failed push.
 pub const TRIGGER_RETRY_AFTER_MIN: Duration = Duration::from_millis(1);
 /// Longest retry delay after a failed push, and longest initial delay of a trigger.
-pub const TRIGGER_WAIT_MAX: Duration = Duration::from_secs(24 * 3_600);
+pub const TRIGGER_WAIT_MAX: Duration = Duration::from_hours(24);
 /// Triggers per environment, and therefore per deployment.
 pub const TRIGGERS_MAX: usize = 1_000;
 /// Shortest time to live of a message.
@@ -127,13 +127,13 @@ pub const VERCEL_CACHE_TAG_BYTES_MAX: usize = 256;
 /// Tags per runtime cache value, and per request that invalidates by tag.
 pub const VERCEL_CACHE_TAGS_MAX: usize = 128;
 /// Longest TTL of a runtime cache value. A value without a TTL stays until it is evicted.
-pub const VERCEL_CACHE_TTL_MAX: Duration = Duration::from_secs(365 * 86_400);
+pub const VERCEL_CACHE_TTL_MAX: Duration = Duration::from_hours(365 * 24);
 /// Shortest TTL of a runtime cache value.
 pub const VERCEL_CACHE_TTL_MIN: Duration = Duration::from_secs(1);
 /// Bytes of a value of the runtime cache.
 pub const VERCEL_CACHE_VALUE_BYTES_MAX: usize = 2 << 20;
 /// Longest delay in the Vercel API.
-pub const VERCEL_DELAY_MAX: Duration = Duration::from_secs(7 * 86_400);
+pub const VERCEL_DELAY_MAX: Duration = Duration::from_hours(7 * 24);
 /// Characters of an idempotency key in the Vercel API.
 pub const VERCEL_KEY_CHARS_MAX: usize = 256;
 /// Bytes of a topic, consumer group or deployment name in the Vercel API.
@@ -149,7 +149,7 @@ pub const VERCEL_RECEIVE_BYTES_MAX: u64 = 8 << 20;
 /// The default message retention in the Vercel API.
 pub const VERCEL_RETENTION_DEFAULT: Duration = Duration::from_secs(86_400);
 /// Longest message retention in the Vercel API.
-pub const VERCEL_RETENTION_MAX: Duration = Duration::from_secs(7 * 86_400);
+pub const VERCEL_RETENTION_MAX: Duration = Duration::from_hours(7 * 24);
 /// Shortest message retention in the Vercel API.
 pub const VERCEL_RETENTION_MIN: Duration = Duration::from_secs(60);
 /// Bytes of the request body that extends or releases a lease in the Vercel API.
@@ -161,7 +161,7 @@ pub const VERCEL_VISIBILITY_MAX: Duration = Duration::from_secs(3_600);
 /// Shortest visibility timeout.
 pub const VISIBILITY_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// Longest visibility timeout.
-pub const VISIBILITY_TIMEOUT_MAX: Duration = Duration::from_secs(12 * 3_600);
+pub const VISIBILITY_TIMEOUT_MAX: Duration = Duration::from_hours(12);
 /// Longest time that a lease request waits for messages, or for a batch to fill.
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
 
@@ -170,7 +170,7 @@ pub const ACCESS_KEYS_MAX: usize = 10_000;
 /// The maximum number of queue patterns of a key.
 pub const KEY_QUEUES_MAX: usize = 100;
 /// The maximum lifetime of an access key that expires.
-pub const ACCESS_KEY_TTL_MAX: Duration = Duration::from_secs(3_650 * 86_400);
+pub const ACCESS_KEY_TTL_MAX: Duration = Duration::from_hours(3_650 * 24);
 /// The highest rate limit of an access key, in requests per second.
 pub const RATE_LIMIT_MAX: u32 = 1_000_000;
 /// The maximum number of types, and of sources, in a subscription.
@@ -178,7 +178,7 @@ pub const SUBSCRIPTION_ENTRIES_MAX: usize = 64;
 /// The maximum length of a subscription's type or source, in bytes.
 pub const SUBSCRIPTION_ENTRY_BYTES_MAX: usize = 512;
 /// The maximum retention of a topic.
-pub const TOPIC_RETENTION_MAX: Duration = Duration::from_secs(30 * 86_400);
+pub const TOPIC_RETENTION_MAX: Duration = Duration::from_hours(30 * 24);
 
 const _: () = {
     assert!(EVENT_JSON_BYTES_MAX >= 64 << 10, "CloudEvents asks intermediaries to carry 64 KiB");

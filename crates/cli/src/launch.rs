@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, bail, ensure};
+use base16ct::HexDisplay;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -136,6 +137,6 @@ fn socket_for(directory: &Path) -> anyhow::Result<PathBuf> {
         None => format!("/tmp/millpond-{}", rustix::process::geteuid().as_raw()).into(),
     };
     let store = json!([rustix::system::uname().nodename().to_string_lossy(), directory.to_string_lossy()]);
-    let digest = format!("{:x}", Sha256::digest(store.to_string()));
+    let digest = format!("{:x}", HexDisplay(&Sha256::digest(store.to_string())));
     Ok(sockets.join(format!("{digest:.24}.sock")))
 }

@@ -32,7 +32,9 @@ impl Api {
         for host in browser.get_all(HOST) {
             headers.append(HOST, host.clone());
         }
-        if let Some(bearer) = key.and_then(|key| HeaderValue::try_from(format!("Bearer {key}")).ok()) {
+        // A key that is not ASCII must be refused as a wrong key, not sent as none.
+        let bearer = key.and_then(|key| HeaderValue::from_bytes(format!("Bearer {key}").as_bytes()).ok());
+        if let Some(bearer) = bearer {
             headers.insert(AUTHORIZATION, bearer);
         }
         Self { router, headers, base: "/v1".to_owned() }

@@ -5,7 +5,8 @@
 use std::sync::LazyLock;
 
 use axum::response::{Html, IntoResponse, Response};
-use minijinja::value::Rest;
+use minijinja::syntax::SyntaxConfig;
+use minijinja::value::{Rest, Serde};
 use minijinja::{AutoEscape, Environment, State, UndefinedBehavior, Value, context};
 use serde::Serialize;
 use serde_json::json;
@@ -26,8 +27,8 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
     templates.set_auto_escape_callback(|_| AutoEscape::Html);
     // The API omits optional fields, so `a.b.c` must work without `b`.
     templates.set_undefined_behavior(UndefinedBehavior::Chainable);
-    templates.set_trim_blocks(true);
-    templates.set_lstrip_blocks(true);
+    let syntax = SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).build();
+    templates.set_syntax(syntax.expect("the delimiters are the defaults"));
     templates.add_function("url", url);
     templates.add_filter("sparkline", chart::sparkline);
     format::add_filters(&mut templates);
@@ -49,7 +50,7 @@ pub(crate) fn page(visit: &Visit, template: &str, data: serde_json::Value) -> Re
 }
 
 pub(crate) fn page_with(shared: impl Serialize, template: &str, data: serde_json::Value) -> Result<Response> {
-    let variables = context! { ..Value::from_serialize(data), ..Value::from_serialize(shared) };
+    let variables = context! { ..Value::from(Serde(data)), ..Value::from(Serde(shared)) };
     let html = TEMPLATES.get_template(template).and_then(|template| template.render(variables));
     let html = html.map_err(|error| Error::internal(format!("{error:#}")))?;
     // A link to a page that the key cannot open becomes plain text. No value can match, since its quotes are escaped.

@@ -60,7 +60,7 @@ async fn work_off<S: System>(system: &S, count: u64, step: Step, progress: &Prog
 async fn repeat<C: Caller>(mut caller: C, step: Step, left: Arc<AtomicU64>) -> anyhow::Result<()> {
     let batch = BATCH as u64;
     loop {
-        let taken = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+        let taken = left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
             (left > 0).then(|| left.saturating_sub(batch))
         });
         let Ok(before) = taken else { return Ok(()) };

@@ -28,7 +28,7 @@ const RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
 /// The longest interval between checks that an in-flight push's lease still exists.
 const LEASE_CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// How long a call may outlast its last known lease after a handover.
-const UNOWNED_MAX: Duration = Duration::from_secs(15 * 60);
+const UNOWNED_MAX: Duration = Duration::from_mins(15);
 /// The shortest interval between checks of a lease's deadline.
 const LEASE_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
 

@@ -6,7 +6,7 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use millpond_api::Fault;
 use millpond_rules::time::Timestamp;

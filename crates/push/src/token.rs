@@ -169,7 +169,7 @@ impl<'t> Parts<'t> {
 #[cfg(test)]
 mod tests {
     use base64::engine::general_purpose::STANDARD;
-    use hmac::{Hmac, Mac as _};
+    use hmac::{Hmac, KeyInit as _, Mac as _};
     use proptest::prelude::*;
 
     use super::*;

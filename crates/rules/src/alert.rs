@@ -20,9 +20,9 @@ use crate::time::Timestamp;
 /// The most alerts kept. When that many are of the current day, further ones are dropped.
 pub const ALERTS_KEPT: usize = 1_000;
 /// How long a delivery is retried.
-pub const RETRY_FOR: Duration = Duration::from_secs(3 * 24 * 3600);
+pub const RETRY_FOR: Duration = Duration::from_hours(3 * 24);
 /// The longest delay between attempts. The first is 1 s, and each is twice the last.
-pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(15 * 60);
+pub const RETRY_DELAY_MAX: Duration = Duration::from_mins(15);
 /// How long an attempt may go unreported before it is dispatched again.
 pub const ATTEMPT_LEASE: Duration = Duration::from_secs(60);
 /// The most attempts in flight per environment.

@@ -40,9 +40,9 @@ pub const HISTORY_ERROR_BYTES_MAX: usize = 6_144;
 /// The longest summary of an error.
 pub const SUMMARY_BYTES_MAX: usize = 200;
 /// How long a loss is reported.
-pub const LOSS_REPORTED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const LOSS_REPORTED_FOR: Duration = Duration::from_hours(7 * 24);
 /// How long a failure is reported, and how long a loss flags its queue for attention.
-pub const RECENT: Duration = Duration::from_secs(24 * 3600);
+pub const RECENT: Duration = Duration::from_hours(24);
 /// The most lost messages that a queue remembers by ID.
 pub const LOST_MESSAGES_KEPT: usize = 10;
 /// The most kinds of loss that a queue remembers. Each destination of moves is a kind of its own.

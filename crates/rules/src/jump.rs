@@ -10,7 +10,7 @@ use crate::state::Core;
 use crate::time::Timestamp;
 
 /// The largest jump that is added to leases and delays. A clock that is briefly years ahead must not stall work for years.
-const WAIT_JUMP_MAX: Duration = Duration::from_secs(31 * 86_400);
+const WAIT_JUMP_MAX: Duration = Duration::from_hours(31 * 24);
 
 /// A pending jump. The default is none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

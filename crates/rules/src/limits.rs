@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The maximum lease duration, including all extensions.
-pub const LEASE_MAX: Duration = Duration::from_secs(12 * 3600);
+pub const LEASE_MAX: Duration = Duration::from_hours(12);
 /// The minimum lease duration.
 pub const LEASE_MIN: Duration = Duration::from_secs(1);
 /// The maximum number of messages per lease request.
@@ -23,7 +23,7 @@ pub const MOVE_MESSAGES_MAX: usize = 1_000;
 /// The maximum number of settlements per command.
 pub const SETTLEMENTS_MAX: usize = 100;
 /// The maximum delay of a send or nack.
-pub const DELAY_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const DELAY_MAX: Duration = Duration::from_hours(7 * 24);
 /// The most by which two clocks can differ before one of them counts as wrong.
 pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3600);
 /// The highest configurable attempt limit.
@@ -31,15 +31,15 @@ pub const ATTEMPTS_MAX: u32 = 100;
 /// The minimum retention.
 pub const RETENTION_MIN: Duration = Duration::from_secs(60);
 /// The default retention of a queue.
-pub const RETENTION_DEFAULT: Duration = Duration::from_secs(4 * 24 * 3600);
+pub const RETENTION_DEFAULT: Duration = Duration::from_hours(4 * 24);
 /// The default retention of a topic. Messages may set a shorter time to live.
-pub const TOPIC_RETENTION_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const TOPIC_RETENTION_DEFAULT: Duration = Duration::from_hours(7 * 24);
 /// The maximum retention of a topic.
-pub const TOPIC_RETENTION_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const TOPIC_RETENTION_MAX: Duration = Duration::from_hours(30 * 24);
 /// The maximum retention of a queue, including that of finished messages.
-pub const RETENTION_MAX: Duration = Duration::from_secs(14 * 24 * 3600);
+pub const RETENTION_MAX: Duration = Duration::from_hours(14 * 24);
 /// The maximum time for which an idempotency key is kept.
-pub const IDEMPOTENCY_WINDOW_MAX: Duration = Duration::from_secs(24 * 3600);
+pub const IDEMPOTENCY_WINDOW_MAX: Duration = Duration::from_hours(24);
 /// The prefix of idempotency keys that a client generates only to make its own retries safe.
 pub const RETRY_KEY_PREFIX: &str = "millpond-retry-";
 /// The lowest text above every key with [`RETRY_KEY_PREFIX`].
@@ -55,7 +55,7 @@ pub const SEND_ID_PREFIX: &str = "\0send-";
 /// The maximum length of an idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 /// The maximum backoff, before jitter.
-pub const BACKOFF_MAX: Duration = Duration::from_secs(24 * 3600);
+pub const BACKOFF_MAX: Duration = Duration::from_hours(24);
 /// The maximum number of queues per list page.
 pub const LISTED_QUEUES_MAX: usize = 1_000;
 /// The maximum length of a queue name, in bytes.
@@ -63,14 +63,14 @@ pub const NAME_BYTES_MAX: usize = 63;
 /// The maximum length of a topic, group or partition ID, in bytes.
 pub const TOPIC_NAME_BYTES_MAX: usize = 255;
 /// How long a group remembers an ack, so that a client can retry one whose response was lost.
-pub const ACK_REMEMBERED_FOR: Duration = Duration::from_secs(10 * 60);
+pub const ACK_REMEMBERED_FOR: Duration = Duration::from_mins(10);
 /// How long an unread group is kept, unless the topic's retention is longer. Groups are created on first use,
 /// so abandoned ones would otherwise accumulate.
-pub const GROUP_UNUSED_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const GROUP_UNUSED_MAX: Duration = Duration::from_hours(7 * 24);
 /// The maximum number of triggers per environment and per command.
 pub const TRIGGERS_MAX: usize = 1_000;
 /// The maximum retry delay and initial delay of a trigger.
-pub const TRIGGER_WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
+pub const TRIGGER_WAIT_MAX: Duration = Duration::from_hours(24);
 /// The minimum retry delay of a trigger.
 pub const RETRY_AFTER_MIN: Duration = Duration::from_millis(1);
 /// The maximum length of a target URL, in bytes.
@@ -78,7 +78,7 @@ pub const TARGET_BYTES_MAX: usize = 2_048;
 /// The highest configurable `max_deliveries` of a trigger.
 pub const PUSH_DELIVERIES_MAX: u32 = 1_000_000;
 /// The maximum grace period of a rotated signing secret.
-pub const SECRET_GRACE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const SECRET_GRACE_MAX: Duration = Duration::from_hours(30 * 24);
 /// The maximum number of subscriptions per environment.
 pub const SUBSCRIPTIONS_MAX: usize = 1_000;
 /// The maximum number of types, and of sources, in a subscription.

@@ -133,7 +133,7 @@ impl Warnings {
                 (count < WARNINGS_PER_MINUTE).then_some(given + 1)
             }
         };
-        self.given.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count).is_ok()
+        self.given.try_update(Ordering::Relaxed, Ordering::Relaxed, count).is_ok()
     }
 }
 

@@ -54,7 +54,7 @@ const LOCKED_TABLES: [(i32, &str); 5] =
     [(12, "delivery"), (12, "message"), (13, "record"), (15, "relay_server"), (16, "delivery")];
 
 /// The statement timeout of migrations, whose duration depends on the amount of stored data.
-pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
+pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_hours(24);
 
 /// The oldest supported PostgreSQL version and the newest tested one, as in `server_version_num`.
 const VERSION_MIN: i32 = 140_000;

@@ -32,7 +32,10 @@ pub fn target() -> PathBuf {
 /// Returns `target/PROFILE`.
 fn profile() -> PathBuf {
     let test = std::env::current_exe().expect("the path of this test");
-    test.parent().and_then(Path::parent).expect("target/PROFILE").to_owned()
+    test.ancestors()
+        .find(|directory| directory.join(".cargo-lock").exists())
+        .expect("target/PROFILE")
+        .to_owned()
 }
 
 /// Builds the binaries and returns `target/PROFILE`.

@@ -9,7 +9,7 @@ use millpond_runtime::Engine;
 use millpond_runtime::clock::{Clock, Reading, SystemClock};
 
 /// How far in the past the clock starts.
-pub(super) const HISTORY: Duration = Duration::from_secs(30 * 60);
+pub(super) const HISTORY: Duration = Duration::from_mins(30);
 
 #[derive(Default)]
 pub(super) struct DemoClock {

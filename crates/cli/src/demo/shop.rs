@@ -67,7 +67,6 @@ pub(super) fn topics(target: &str) -> Requests {
 }
 
 pub(super) fn jobs() -> Requests {
-    // Not a closure: rustc miscompiles two closure calls with equal arguments (rust-lang/rust#155241).
     fn queue(mut options: Value) -> Value {
         options["retention"] = RETENTION.into();
         options["delete_after"] = RETENTION.into();

@@ -18,7 +18,7 @@ use crate::stamp::Stamp;
 use crate::state::Core;
 use crate::time::Timestamp;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 /// How often a queue with work is checked for workers, whose departure changes no row. Also the shortest `no_worker`.
 const WORKER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 

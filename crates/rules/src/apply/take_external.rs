@@ -37,7 +37,7 @@ use crate::topic::Start;
 use crate::{limits, planted};
 
 /// The minimum time for which a rejected message can be looked up.
-pub(crate) const REFUSED_RETENTION_MIN: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const REFUSED_RETENTION_MIN: Duration = Duration::from_hours(24);
 
 impl Core {
     pub(crate) fn take_external(&mut self, page: &[External], stamp: &Stamp) -> Result<Outcome, Stop> {

@@ -20,7 +20,7 @@ use crate::state::Core;
 use crate::time::Timestamp;
 
 /// The period that rates cover, and for which a failure or a loss is urgent.
-const WINDOW: Duration = Duration::from_secs(5 * 60);
+const WINDOW: Duration = Duration::from_mins(5);
 /// The precision with which the times of failed attempts are kept.
 const ATTEMPTS_INTERVAL: Duration = Duration::from_secs(10);
 /// The share of finished work, in percent, whose failure is urgent.

@@ -29,7 +29,7 @@ use crate::outcome::Rejection;
 use crate::time::Timestamp;
 
 /// How long an open batch can have no pending member before it needs attention.
-const IDLE_MAX: Duration = Duration::from_secs(5 * 60);
+const IDLE_MAX: Duration = Duration::from_mins(5);
 
 /// A batch as it is returned.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -181,7 +181,7 @@ impl Transaction<'_> {
         {
             let message = format!("cancelled because a member of its batch {} did not complete", batch.id);
             let output = serde_json::json!({ "message": message, "reason": "parent_failed" }).to_string();
-            self.end(&next, End::Cancelled(Some(&*output).filter(|_| !self.core.space_exhausted)))?;
+            self.end(&next, End::Cancelled((!self.core.space_exhausted).then_some(&*output)))?;
         }
         Ok(())
     }

@@ -102,7 +102,7 @@ pub const CLAIM_AFTER_WAIT: Duration = Duration::from_secs(1);
 /// The same after a fetch that does not wait, so that a worker which polls has its turn too.
 pub const CLAIM_AFTER_POLL: Duration = Duration::from_secs(5);
 /// The same while its workers are busy, for a job that has lost a turn that way. It bounds the harm of a hung worker.
-pub const CLAIM_AFTER_MISS: Duration = Duration::from_secs(15 * 60);
+pub const CLAIM_AFTER_MISS: Duration = Duration::from_mins(15);
 /// The most turns that are kept for jobs which wait for room in their group's window. Each takes about 1 KiB.
 pub const PARKED_CLAIMS_MAX: usize = 16_384;
 /// The largest progress value.

@@ -37,9 +37,9 @@ pub const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest that the handler of an aborted job keeps other jobs from starting in its place.
 pub const STOPPING_MAX: Duration = Duration::from_secs(30);
 /// How long a missing worker that holds no job is listed.
-pub const MISSING_KEPT_FOR: Duration = Duration::from_secs(15 * 60);
+pub const MISSING_KEPT_FOR: Duration = Duration::from_mins(15);
 /// How long an abandoned fetch is refused.
-pub const ABANDONED_KEPT_FOR: Duration = Duration::from_secs(15 * 60);
+pub const ABANDONED_KEPT_FOR: Duration = Duration::from_mins(15);
 /// The most abandoned fetches that are remembered. The oldest are forgotten first.
 pub(crate) const ABANDONED_MAX: usize = 100_000;
 /// The limit on the roster. A worker, each of its queues and each group or tier in their filters count as one.

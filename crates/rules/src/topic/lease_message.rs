@@ -325,7 +325,7 @@ impl Core {
     }
 }
 
-const SEEN_STORED_EVERY: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
+const SEEN_STORED_EVERY: std::time::Duration = std::time::Duration::from_hours(24);
 
 fn unsuited(name: &str) -> Rejection {
     Rejection::Unsuited { name: name.into(), wanted: "a group" }

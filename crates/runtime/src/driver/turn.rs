@@ -54,7 +54,7 @@ impl Turn {
             // A turn is already queued or requested.
             _ => None,
         };
-        self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next) == Ok(from)
+        self.0.try_update(Ordering::SeqCst, Ordering::SeqCst, next) == Ok(from)
     }
 }
 

@@ -61,11 +61,11 @@ impl Machine {
     }
 
     fn changes(&mut self) -> Box<ChangeSet> {
-        let commits = self.actions().into_iter().filter_map(|action| match action {
+        let mut commits = self.actions().into_iter().filter_map(|action| match action {
             Action::Commit(changes) => Some(changes),
             _ => None,
         });
-        commits.last().expect("a commit")
+        commits.next_back().expect("a commit")
     }
 
     fn actions(&mut self) -> Vec<Action> {

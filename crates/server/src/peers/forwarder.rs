@@ -89,7 +89,10 @@ impl Forwarder {
 
     /// Returns the header by which any other server than `id` refuses a request.
     pub(super) fn address_mark(&self, id: &str) -> Option<(HeaderName, HeaderValue)> {
-        HeaderValue::from_str(id).ok().filter(|_| self.uses_network()).map(|id| (FORWARDED_TO, id))
+        HeaderValue::from_bytes(id.as_bytes())
+            .ok()
+            .filter(|_| self.uses_network())
+            .map(|id| (FORWARDED_TO, id))
     }
 
     /// Forwards `request` to the server `id` at `url` with the headers `marks`, unless `give_up` completes

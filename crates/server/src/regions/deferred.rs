@@ -163,5 +163,8 @@ pub(super) fn relocation(attributes: &str) -> Option<(String, HeaderMap)> {
     path.pop();
     let traces = vercel::trace_headers(&event).map(|(name, value)| (HeaderName::from_static(name), value));
     let headers = traces.chain(event.text("datacontenttype").map(|value| (CONTENT_TYPE, value)));
-    Some((path, headers.filter_map(|(name, value)| Some((name, value.try_into().ok()?))).collect()))
+    Some((
+        path,
+        headers.filter_map(|(name, value)| Some((name, value.as_bytes().try_into().ok()?))).collect(),
+    ))
 }

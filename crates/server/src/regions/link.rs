@@ -90,7 +90,8 @@ impl From<String> for Unsuccessful {
 
 impl Link {
     pub(super) fn new(peer: PeerRegion, settings: &RegionSettings, trust: &Trust) -> Self {
-        let credential = settings.key.as_ref().and_then(|key| format!("Bearer {}", key.0).try_into().ok());
+        let credential =
+            settings.key.as_ref().and_then(|key| format!("Bearer {}", key.0).into_bytes().try_into().ok());
         Self {
             peer,
             own_region: settings.name.clone(),

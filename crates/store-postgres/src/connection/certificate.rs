@@ -25,29 +25,28 @@ impl Parsed {
     }
 
     pub(super) fn is_version_1(&self) -> bool {
-        self.0.tbs_certificate.version == Version::V1 && self.0.tbs_certificate.extensions.is_none()
+        self.0.tbs_certificate().version() == Version::V1 && self.0.tbs_certificate().extensions().is_none()
     }
 
     /// Returns whether this is an authority without name constraints.
     pub(super) fn may_issue(&self) -> bool {
-        let is_authority =
-            matches!(self.0.tbs_certificate.get::<BasicConstraints>(), Ok(Some((_, basic))) if basic.ca);
+        let is_authority = matches!(self.0.tbs_certificate().get_extension::<BasicConstraints>(), Ok(Some((_, basic))) if basic.ca);
         self.is_version_1() || is_authority && !self.constrains_names()
     }
 
     pub(super) fn constrains_names(&self) -> bool {
-        !matches!(self.0.tbs_certificate.get::<NameConstraints>(), Ok(None))
+        !matches!(self.0.tbs_certificate().get_extension::<NameConstraints>(), Ok(None))
     }
 
     pub(super) fn is_issued_by(&self, issuer: &Self, algorithms: &WebPkiSupportedAlgorithms) -> bool {
-        let Certificate { tbs_certificate: body, signature, .. } = &self.0;
+        let body = self.0.tbs_certificate();
         let (Ok(key), Ok(message)) = (issuer.key(), body.to_der()) else { return false };
-        body.issuer == issuer.0.tbs_certificate.subject
-            && is_signed(&key, algorithms.all, &message, signature.raw_bytes())
+        body.issuer() == issuer.0.tbs_certificate().subject()
+            && is_signed(&key, algorithms.all, &message, self.0.signature().raw_bytes())
     }
 
     pub(super) fn check_dates(&self, now: UnixTime) -> Result<(), CertificateError> {
-        let validity = &self.0.tbs_certificate.validity;
+        let validity = self.0.tbs_certificate().validity();
         if now.as_secs() < validity.not_before.to_unix_duration().as_secs() {
             return Err(CertificateError::NotValidYet);
         }
@@ -60,8 +59,8 @@ impl Parsed {
     /// Matches a host as libpq does: against the alternative names, and against the common name if there is
     /// no alternative name of the host's type.
     pub(super) fn is_for(&self, name: &ServerName<'_>) -> bool {
-        let (body, host) = (&self.0.tbs_certificate, name.to_str());
-        let Ok(alternatives) = body.get::<SubjectAltName>() else { return false };
+        let (body, host) = (self.0.tbs_certificate(), name.to_str());
+        let Ok(alternatives) = body.get_extension::<SubjectAltName>() else { return false };
         let address = host.parse().ok().map(|address| match address {
             IpAddr::V4(address) => address.octets().to_vec(),
             IpAddr::V6(address) => address.octets().to_vec(),
@@ -78,13 +77,13 @@ impl Parsed {
                 _ => {}
             }
         }
-        let mut attributes = body.subject.0.iter().flat_map(|part| part.0.iter());
+        let mut attributes = body.subject().iter();
         let common_name = attributes.find(|attribute| attribute.oid == COMMON_NAME);
         !has_same_type && common_name.is_some_and(|common| matches_host(common.value.value(), &host))
     }
 
     fn key(&self) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
-        let key = self.0.tbs_certificate.subject_public_key_info.to_der();
+        let key = self.0.tbs_certificate().subject_public_key_info().to_der();
         key.map(Into::into).map_err(|_| CertificateError::BadEncoding)
     }
 }

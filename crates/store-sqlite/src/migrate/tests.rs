@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use base16ct::HexDisplay;
 use millpond_rules::id::Incarnation;
 use millpond_store::persisted::{FormerRecord, JobColumns};
 use millpond_store::{Snapshots as _, StoreFactory as _};
@@ -103,7 +104,7 @@ fn released_steps_are_unchanged() {
     let checksum = |step: &Step| {
         let pages = step.pages.as_ref().map(|pages| pages.keys.to_owned() + &pages.statements.concat());
         let sql = [step.catalogue, step.environment, &pages.unwrap_or_default()].concat();
-        format!("{:x}", Sha256::digest(sql))
+        format!("{:x}", HexDisplay(&Sha256::digest(sql)))
     };
     let steps: Vec<_> = (FIRST_LAYOUT..).zip(STEPS.iter().map(checksum)).take(released.len()).collect();
     assert_eq!(steps, released.map(|(layout, checksum)| (layout, checksum.to_owned())));

@@ -1,5 +1,7 @@
 //! Released files that must never change: PostgreSQL migrations, and programs that the tests compile and run.
 
+use base16ct::HexDisplay;
+
 use sha2::{Digest as _, Sha256};
 
 use crate::{Release, repository};
@@ -10,7 +12,7 @@ fn released_files_are_unedited() {
         let (expected, path) = line.split_once("  ").unwrap();
         let bytes = std::fs::read(repository(path)).unwrap();
         assert_eq!(
-            format!("{:x}", Sha256::digest(bytes)),
+            format!("{:x}", HexDisplay(&Sha256::digest(bytes))),
             expected,
             "{path} is released: restore it and add a new file"
         );

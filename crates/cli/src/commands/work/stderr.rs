@@ -163,8 +163,8 @@ impl Tail {
             return summary;
         }
         let room = ERROR_BYTES_MAX.saturating_sub(summary.len() + 1);
-        let start = (text.len().saturating_sub(room)..text.len()).find(|index| text.is_char_boundary(*index));
-        format!("{summary}\n{}", &text[start.unwrap_or(text.len())..])
+        let start = text.ceil_char_boundary(text.len().saturating_sub(room));
+        format!("{summary}\n{}", &text[start..])
     }
 }
 

@@ -12,8 +12,8 @@ use super::verdict::Action;
 use crate::jobs::{Job, JobBatch};
 
 /// The server's limits on a job's delay and on a hold. A request beyond them would cost the job its attempt.
-const DELAY_MAX: Duration = Duration::from_secs(36_525 * 86_400);
-const HOLD_MAX: Duration = Duration::from_secs(14 * 86_400);
+const DELAY_MAX: Duration = Duration::from_hours(36_525 * 24);
+const HOLD_MAX: Duration = Duration::from_hours(14 * 24);
 
 /// The reason why a handler should return early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -141,10 +141,10 @@ fn shorten(field: &mut Value) {
 }
 
 fn truncated(text: &str, bytes: usize) -> String {
-    match (0..=bytes).rev().find(|&end| text.is_char_boundary(end)).filter(|&end| end < text.len()) {
-        Some(end) => format!("{}{ELLIPSIS}", &text[..end]),
-        None => text.to_owned(),
+    if text.len() <= bytes {
+        return text.to_owned();
     }
+    format!("{}{ELLIPSIS}", &text[..text.floor_char_boundary(bytes)])
 }
 
 fn raw(json: &impl Serialize) -> Box<RawValue> {

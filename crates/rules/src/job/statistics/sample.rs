@@ -20,7 +20,7 @@ use crate::state::{Core, Task};
 use crate::time::Timestamp;
 
 /// After a longer gap, a sample has no interval, so that nothing computes a rate over the gap.
-const INTERVAL_MAX: Duration = Duration::from_secs(2 * 3600);
+const INTERVAL_MAX: Duration = Duration::from_hours(2);
 /// The most old samples that a new one deletes.
 const PRUNED_MAX: usize = 64;
 /// How long a supervise command waits for due work, which may never end on a busy server.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base16ct::HexDisplay;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millpond_api::InputError;
@@ -47,8 +48,11 @@ pub(crate) fn deploy(body: &Parsed<'_>) -> Deploy {
     deploy.bundle = body.get("bundle").text().unwrap_or_default().into();
     deploy.vars = body.get("vars").text().map(Into::into);
     let described = json!([deploy.declaration, deploy.vars.as_deref()]).to_string();
-    deploy.digest =
-        format!("{:x}", Sha256::new_with_prefix(described).chain_update(&*deploy.bundle).finalize()).into();
+    deploy.digest = format!(
+        "{:x}",
+        HexDisplay(&Sha256::new_with_prefix(described).chain_update(&*deploy.bundle).finalize())
+    )
+    .into();
     deploy.validate_only = body.get("validate_only").flag();
     deploy
 }

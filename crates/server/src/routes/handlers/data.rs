@@ -75,7 +75,7 @@ pub(crate) async fn get(
     }
     let headers = response.headers_mut();
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
-    let content_type = HeaderValue::try_from(content_type_of(content)?);
+    let content_type = HeaderValue::from_bytes(content_type_of(content)?.as_bytes());
     let unknown = HeaderValue::from_static("application/octet-stream");
     headers.insert(CONTENT_TYPE, content_type.unwrap_or(unknown));
     if let Ok(tag) = HeaderValue::try_from(tag) {

@@ -12,6 +12,7 @@ macro_rules! fields {
     ($type:ty { $($field:tt: $field_type:ty),* } $($rest:tt)?) => {
         const _: fn(&$type) = |value| {
             type Pinned = $type;
+            #[allow(clippy::unneeded_wildcard_pattern, reason = "only some types take `..`")]
             let Pinned { $($field: _,)* $($rest)? } = value;
             $(let _: std::marker::PhantomData<$field_type> = $crate::released::pins::type_of(&value.$field);)*
         };

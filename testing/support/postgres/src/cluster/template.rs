@@ -17,9 +17,13 @@ impl Cluster {
             self.installation.command("initdb").current_dir(&self.directory).arg("--version").output()?;
         let mut key = DefaultHasher::new();
         (version.stdout, INITDB_OPTIONS, rustix::process::geteuid()).hash(&mut key);
-        // Next to the test binaries, so that `cargo clean` removes it.
-        let template =
-            std::env::current_exe()?.with_file_name(format!("postgres-template-{:x}", key.finish()));
+        // In `target/PROFILE`, so that all test binaries share it and `cargo clean` removes it.
+        let program = std::env::current_exe()?;
+        let lock_of_profile =
+            program.ancestors().map(|directory| directory.join(".cargo-lock")).find(|file| file.exists());
+        let template = lock_of_profile
+            .unwrap_or(program)
+            .with_file_name(format!("postgres-template-{:x}", key.finish()));
         let lock = File::create(template.with_extension("lock"))?;
         lock.lock()?;
         if template.exists() {

@@ -87,7 +87,7 @@ mod tests {
         assert_eq!(result(b"\n"), None);
         assert_eq!(result(b"{\"n\": 1.50}\n").as_deref(), Some(r#"{"n": 1.50}"#));
         assert_eq!(result(b"a\nb\xff\n").as_deref(), Some("\"a\\nb\u{fffd}\""));
-        for byte in [b'1', b'\n'] {
+        for byte in *b"1\n" {
             let truncated = vec![byte; OUTPUT_BYTES_MAX + 1];
             assert!(result(&truncated).is_some_and(|json| json.len() > OUTPUT_BYTES_MAX));
         }
