@@ -46,7 +46,7 @@ export async function compareStoredSteps(fleet) {
   await fleet.startWorker({}, [process.execPath, 'programs.mjs'])
   await fleet.startWorker({}, [process.env.WORKER_PYTHON, '-m', 'millpond', 'worker', 'programs:app', '--processes', '1'])
   const numRuns = Math.min(Math.ceil(Number(MILLPOND_TEST_HANDLERS) / 10), 2000)
-  const programs = fc.sample(some(fc.oneof(simple, attempt, attempt), 1), { numRuns, seed: Number(MILLPOND_TEST_SEED) })
+  const programs = await fc.sample(some(fc.oneof(simple, attempt, attempt), 1), { numRuns, seed: Number(MILLPOND_TEST_SEED) })
   const compare = async (program) => {
     const [typescript, python] = await Promise.all([
       storedBy(fleet, 'ts-program', program),

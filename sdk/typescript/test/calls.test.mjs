@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { beforeEach, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { CallError, CallTimeoutError, TerminalError } from 'millpond'
 import { z } from 'zod'
 
@@ -316,7 +316,7 @@ test("a replay never gets other children's results silently", async () => {
     }
   }
   const examples = [false, true].map((isReceived) => [[[1, 2], [2, 1], isReceived]])
-  await fc.assert(fc.asyncProperty(changes, check), { numRuns: 20, examples })
+  await fc.assert(fc.property(changes, check), { numRuns: 20, examples })
 })
 
 test('misuse fails the job by the name of the call, even if it is caught', async () => {

@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:net'
 import { describe, test } from 'node:test'
 import { promisify } from 'node:util'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Millpond, TerminalError } from 'millpond'
 
 import { useClock } from '../dist/base/clock.js'
@@ -340,7 +340,7 @@ test('over repeated runs every job completes, no step runs twice, and no stop us
   // Each run reaches its limit in that effect, or with 0 while it starts.
   const limits = fc.array(fc.nat(4), { maxLength: 4 })
   let cases = 0
-  const property = fc.asyncProperty(
+  const property = fc.property(
     programs,
     limits,
     fc.integer({ min: 1, max: 3 }),

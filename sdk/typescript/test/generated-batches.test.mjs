@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Millpond, newJobId, SnoozeError } from 'millpond'
 
 import { collect, useClient } from './support/client.mjs'
@@ -56,7 +56,7 @@ function handlerOf(actions, child) {
 
 test('each offered job is sent once under retries, steps, middleware and lost responses', async (t) => {
   const proxy = await startProxy(t, fixture.server.url)
-  const property = fc.asyncProperty(program, async (generated) => {
+  const property = fc.property(program, async (generated) => {
     const { actions, stamps, drops } = structuredClone(generated)
     proxy.drop = ({ verbs }) => verbs.includes('add') && drops.pop()
     const app = new Millpond({ url: proxy.url })

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 import { ScheduleOwner } from '../dist/tasks/schedule-owner.js'
 import { TaskSchedules } from '../dist/tasks/schedules.js'
@@ -81,7 +81,7 @@ class Cluster {
 
 test("a service's schedule ends only when its worker runs without it, and the setter has gone", async (t) => {
   t.mock.method(process, 'emitWarning', () => {})
-  const property = fc.asyncProperty(actions, async (sequence) => {
+  const property = fc.property(actions, async (sequence) => {
     const cluster = new Cluster()
     const { workers } = cluster
     for (const { start, stop, check, count } of sequence) {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 import { MillpondError } from '../dist/base/errors.js'
 import { Lease } from '../dist/worker/lease.js'
@@ -64,7 +64,7 @@ test('a lease takes exactly the transitions of the diagram, and always ends', as
       assert.deepEqual([lease.state.name, errors.map(({ code }) => code)], ['stored', warnings])
     }
   }
-  await fc.assert(fc.asyncProperty(fc.array(fc.constantFrom(...Object.keys(EVENTS))), check), {
+  await fc.assert(fc.property(fc.array(fc.constantFrom(...Object.keys(EVENTS))), check), {
     seed: 1,
     numRuns: 1000
   })

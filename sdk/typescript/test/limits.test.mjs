@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Millpond, SnoozeError } from 'millpond'
 import { Millpond as EdgeMillpond } from 'millpond/edge'
 import { TestServer } from 'millpond/testing'
@@ -78,7 +78,7 @@ test("every way to send stores the cost of the schema's output, or the send's ow
     [undefined, undefined],
     [1, 0]
   ]
-  await fc.assert(fc.asyncProperty(optional, optional, agree), { seed: 1, numRuns: 10, examples, endOnFailure: true })
+  await fc.assert(fc.property(optional, optional, agree), { seed: 1, numRuns: 10, examples, endOnFailure: true })
 })
 
 test('bad limits, costs and holds are refused by name, and store nothing', async (t) => {

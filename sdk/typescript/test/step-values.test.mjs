@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { z } from 'zod'
 
 import { changesOf, restore, snapshot } from '../dist/worker/steps/snapshot.js'
 import { AT_ONCE, declare, drained, enqueue, failing, HOUR, server } from './support/step-tasks.mjs'
 
-test('a snapshot restores any JSON with dates from its changes', () => {
+test('a snapshot restores any JSON with dates from its changes', async () => {
   const values = [fc.constantFrom(undefined, null, NaN, 1, 1n, true, '$=', '$u', 'a'), fc.date({ noInvalidDate: true })]
   const any = fc.anything({ values, key: fc.constantFrom('a', '0', 'length', '__proto__'), maxDepth: 3 })
   const viaJson = (value) => JSON.parse(JSON.stringify(value))
@@ -17,7 +17,7 @@ test('a snapshot restores any JSON with dates from its changes', () => {
     for (const base of [original, value])
       assert.deepEqual(restore(viaJson(changesOf(snapshot(value), snapshot(base))), base), value)
   })
-  fc.assert(property, { seed: 1, numRuns: 1000 })
+  await fc.assert(property, { seed: 1, numRuns: 1000 })
   assert.equal(snapshot({ url: new URL('https://example.com') }), undefined)
 })
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 import { MillpondError } from '../dist/base/errors.js'
 import { batchKind } from '../dist/queues/handler.js'
@@ -162,7 +162,7 @@ async function check({ size, latencies, queues, floods, jobs, drains, stopAt }) 
 }
 
 test('a cap bounds the calls in flight, leases only what can start, and starves no queue', async () => {
-  await fc.assert(fc.asyncProperty(workloads, check), { numRuns: Number(process.env.MILLPOND_TEST_CAP_RUNS ?? 80) })
+  await fc.assert(fc.property(workloads, check), { numRuns: Number(process.env.MILLPOND_TEST_CAP_RUNS ?? 80) })
 })
 
 test('a handler that hangs in the last slot is reported after 60 s, until it returns', async () => {

@@ -1,7 +1,7 @@
 // The guarantee: a workflow gets each result and error exactly as its step produced it, or the job fails.
 
 import assert from 'node:assert/strict'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Millpond, StepError, TerminalError } from 'millpond'
 import { z } from 'zod'
 
@@ -36,7 +36,7 @@ testInShards('a result, and the fields of an error, are restored exactly', shard
     const error = await job.step('error', fail(Object.assign(new TypeError('no'), { detail: given }))).catch((e) => e)
     return [await job.step('result', () => given), error.detail, error instanceof TypeError]
   })
-  const property = fc.asyncProperty(values, async (value) => {
+  const property = fc.property(values, async (value) => {
     given = value
     assert.deepEqual(await echo.run(), [value, value, true])
   })
@@ -46,7 +46,7 @@ testInShards('a result, and the fields of an error, are restored exactly', shard
 testInShards(
   'a test of a restored error is right or refused, whatever a deploy renames or lists',
   shards,
-  ({ numRuns, seed }) => {
+  async ({ numRuns, seed }) => {
     const hierarchy = (names) => {
       const named = (index, Base) => Object.defineProperty(class extends Base {}, 'name', { value: names[index] })
       const [a, b] = [named(0, Error), named(1, RangeError)]
@@ -67,7 +67,7 @@ testInShards(
       if (tested > 3 || (before.listed.includes(tested) && after.listed.includes(tested))) assert.ok(!isRefused)
       assert.ok(isRefused || isInstance === new old[thrown]() instanceof old[tested])
     })
-    fc.assert(property, { numRuns: numRuns * 2, seed })
+    await fc.assert(property, { numRuns: numRuns * 2, seed })
   }
 )
 

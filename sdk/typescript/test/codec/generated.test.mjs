@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Millpond } from 'millpond'
 import { Millpond as Edge } from 'millpond/edge'
 
@@ -57,7 +57,7 @@ test('a codec hides every value from the server, and changes none', async (t) =>
   await t.test('in generated programs', async (t) => {
     const plain = await interpreter(t, 'plain', { url })
     const encoded = await interpreter(t, 'encoded', { url: proxy.url, codec: codecOf('a') })
-    const property = fc.asyncProperty(fc.array(program, { minLength: 5, maxLength: 5 }), async (programs) => {
+    const property = fc.property(fc.array(program, { minLength: 5, maxLength: 5 }), async (programs) => {
       const runAll = (run) => Promise.all(programs.map((each) => run(...each)))
       assert.deepEqual(...(await Promise.all([runAll(encoded), runAll(plain)])))
       for (const { body } of proxy.requests.splice(0)) assert.ok(!body.includes(SECRET), body)

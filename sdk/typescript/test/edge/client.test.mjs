@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Millpond, newJobId } from 'millpond/edge'
 import { z } from 'zod'
 
@@ -38,7 +38,7 @@ test('generated sends store the same jobs and throw the same errors as in the ma
   )
   const options = fc.array(option, { maxLength: 2 }).map((parts) => Object.assign({}, ...parts))
   const agree = async (...args) => assert.deepEqual(await outcome(edgeTask, args), await outcome(mainTask, args))
-  await fc.assert(fc.asyncProperty(input, options, agree), { seed: 1, numRuns: 80, endOnFailure: true })
+  await fc.assert(fc.property(input, options, agree), { seed: 1, numRuns: 80, endOnFailure: true })
   assert.deepEqual((await reader.jobQueue('mail').get()).spec, (await mainTask.queue.get()).spec)
 })
 

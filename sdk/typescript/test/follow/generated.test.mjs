@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Millpond, SnoozeError, TerminalError } from 'millpond'
 
 import { collect, useClient } from '../support/client.mjs'
@@ -118,5 +118,6 @@ test('a viewer that reconnects gets each chunk once, and the text of an undistur
     assert.deepEqual(await collect(handle.events({ after: events.at(-1).id })), [])
   }
   // The cases run at once, so that they share reports and polls.
-  await Promise.all(fc.sample(scenarios, { seed: SEED, numRuns: CASES }).map(check))
+  const sample = await fc.sample(scenarios, { seed: SEED, numRuns: CASES })
+  await Promise.all(sample.map(check))
 })

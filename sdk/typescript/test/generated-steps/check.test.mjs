@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict'
 import { setImmediate } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Millpond } from 'millpond'
 
 import { jobKind } from '../../dist/queues/handler.js'
@@ -189,7 +189,7 @@ testInShards(
   { file: import.meta.url, count: 150 },
   async (shard) => {
     const verdicts = new Set()
-    const property = fc.asyncProperty(cases, changes, async (given, change) => {
+    const property = fc.property(cases, changes, async (given, change) => {
       verdicts.add(await checkAndResume(given, change))
     })
     await fc.assert(property, shard)

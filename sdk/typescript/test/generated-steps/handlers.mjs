@@ -1,6 +1,6 @@
 // Small handlers as data, and their interpreter. Each call has a site: its path in the handler, with loops unrolled.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 export const DAY = 86_400_000
 

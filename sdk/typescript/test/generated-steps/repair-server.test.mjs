@@ -7,7 +7,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { TerminalError } from 'millpond'
 
 import { useClient } from '../support/client.mjs'
@@ -195,6 +195,6 @@ test('a retry from a step reruns it and what followed its outcome, and nothing e
 
   const explained = (each) =>
     work(each).catch((cause) => assert.fail(new Error(`${cause.message} in ${JSON.stringify(each)}`, { cause })))
-  const sample = fc.sample(fc.tuple(cases, retries), { numRuns, seed: Number(MILLPOND_TEST_SEED) })
+  const sample = await fc.sample(fc.tuple(cases, retries), { numRuns, seed: Number(MILLPOND_TEST_SEED) })
   while (sample.length > 0) await Promise.all(sample.splice(0, 32).map(explained))
 })

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { setImmediate } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 import { TerminalError } from '../../dist/base/errors.js'
 import { jobKind } from '../../dist/queues/handler.js'
@@ -322,7 +322,7 @@ testInShards(
   'a handler takes one path, however often its job is suspended, retried or moved',
   { file: import.meta.url, count: 500 },
   async (shard) => {
-    const property = fc.asyncProperty(cases, (given) => new World(given).workJob())
+    const property = fc.property(cases, (given) => new World(given).workJob())
     await fc.assert(property, shard)
   }
 )

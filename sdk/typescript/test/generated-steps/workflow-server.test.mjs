@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 import { useClient } from '../support/client.mjs'
 import { eventually } from '../support/wait.mjs'
@@ -77,6 +77,6 @@ test('generated workflows keep their guarantee on a server', async () => {
     assert.equal(job.problems[0]?.message, undefined, `${job.problems[0]?.message} in ${JSON.stringify(given)}`)
   }
 
-  const sample = fc.sample(cases, { numRuns, seed: Number(MILLPOND_TEST_SEED) })
+  const sample = await fc.sample(cases, { numRuns, seed: Number(MILLPOND_TEST_SEED) })
   while (sample.length > 0) await Promise.all(sample.splice(0, 32).map(work))
 })

@@ -6,7 +6,7 @@
 
 import assert from 'node:assert/strict'
 import { setImmediate } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 import { jobKind } from '../../dist/queues/handler.js'
 import { Attempt } from '../../dist/worker/attempt.js'
@@ -133,7 +133,7 @@ testInShards(
   'a workflow takes one path through replays, crashes, a deploy and a manual retry',
   { file: import.meta.url, count: 200 },
   async (shard) => {
-    const property = fc.asyncProperty(cases, async (given) => {
+    const property = fc.property(cases, async (given) => {
       for (const mode of ['straight', 'replays', 'faults']) await new World(given, mode).workJob()
     })
     await fc.assert(property, shard)
