@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
+import { createSecureServer } from 'node:http2'
 import { createServer as createTlsServer } from 'node:https'
 import { test } from 'node:test'
 import { Millpond } from 'millpond'
@@ -9,10 +10,12 @@ import { PgBoss } from 'millpond/pg-boss'
 
 import { JobBatcher } from '../dist/send/batching.js'
 import { connect } from '../dist/http/connection.js'
+import { Transport } from '../dist/http/transport.js'
+import { now } from '../dist/base/clock.js'
 import { newJobId } from '../dist/base/ids.js'
 import { MessageBatcher } from '../dist/send/message-batching.js'
 import { problem, startMock } from './support/mock.mjs'
-import { beforeTimers, eventually } from './support/wait.mjs'
+import { beforeTimers, DEADLINE_MS, eventually } from './support/wait.mjs'
 
 async function connectToMock(t, respond, options) {
   const mock = await startMock(t, respond)
@@ -90,6 +93,24 @@ test('connect does not retry a certificate that it does not trust', async (t) =>
   const connecting = Millpond.connect({ url: `https://127.0.0.1:${server.address().port}`, requestTimeoutMs: 60_000 })
   await assert.rejects(connecting, { code: 'unreachable', message: /self.signed certificate/ })
   assert.equal(tries, 1)
+})
+
+test('requests use HTTP/1.1 although a proxy prefers HTTP/2', async (t) => {
+  const request = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -keyout -'
+  const extension = ['-addext', 'subjectAltName=IP:127.0.0.1']
+  const pem = execFileSync('openssl', [...request.split(' '), ...extension], { stdio: 'pipe', encoding: 'utf8' })
+  const respond = ({ httpVersion }, response) => response.end(httpVersion)
+  const server = createSecureServer({ key: pem, cert: pem, allowHTTP1: true }, respond)
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const transport = new Transport(`https://127.0.0.1:${server.address().port}`, undefined, pem)
+  t.after(() => {
+    transport.close()
+    server.close()
+  })
+  for (const signal of [undefined, t.signal]) {
+    const { body } = await transport.send({ method: 'GET', path: '/', headers: {} }, now() + DEADLINE_MS, signal)
+    assert.equal(String(body), '1.1')
+  }
 })
 
 test('any call is retried after a failure that stored nothing', async (t) => {

@@ -32,7 +32,7 @@ for (const [name, fault] of Object.entries({
 })) {
   test(`a throwing ${name} changes no outcome, and the process warns once`, async (t) => {
     registerTelemetry(t)
-    const working = { ...registered() }
+    const working = Object.fromEntries(Object.keys(fault).map((api) => [api, registered()[api]]))
     Object.assign(registered(), fault)
     try {
       await runJobs(t)
