@@ -45,8 +45,8 @@ function copyExample(name) {
 test('the guide passes under Vitest', async () => {
   const directory = writeGuide('vitest', 'vitest', 'vi', 'useFakeTimers')
   const options = ['--reporter=json', `--testTimeout=${TIMEOUT_MS}`, `--hookTimeout=${TIMEOUT_MS}`]
-  const { stdout } = await node(directory, join(runners, 'vitest/vitest.mjs'), 'run', ...options)
-  assert.match(stdout, /"numPassedTests":2,/)
+  await node(directory, join(runners, 'vitest/vitest.mjs'), 'run', '--outputFile=report.json', ...options)
+  assert.match(readFileSync(join(directory, 'report.json'), 'utf8'), /"numPassedTests":2,/)
 })
 
 test('the guide passes under Jest', async () => {
