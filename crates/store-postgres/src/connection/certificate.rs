@@ -10,43 +10,52 @@ use rustls::pki_types::{
 use rustls::server::ParsedCertificate;
 use webpki::RawPublicKeyEntity;
 use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
-use x509_cert::der::{Decode as _, Encode as _};
+use x509_cert::der::{AnyRef, Decode as _, Encode as _, Reader as _, SliceReader};
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, NameConstraints, SubjectAltName};
 use x509_cert::{Certificate, Version};
 
 /// A decoded certificate.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) struct Parsed(Certificate);
+pub(super) struct Parsed {
+    decoded: Certificate,
+    /// The bytes that its issuer signed. Encoding them again would change the form of some dates.
+    signed: Vec<u8>,
+}
 
 impl Parsed {
     pub(super) fn of(der: &CertificateDer<'_>) -> Result<Self, CertificateError> {
-        Certificate::from_der(der).map(Self).map_err(|_| CertificateError::BadEncoding)
+        Self::decode(der).map_err(|_| CertificateError::BadEncoding)
+    }
+
+    fn decode(der: &[u8]) -> Result<Self, x509_cert::der::Error> {
+        let signed = SliceReader::new(AnyRef::from_der(der)?.value())?.tlv_bytes()?.to_vec();
+        Ok(Self { decoded: Certificate::from_der(der)?, signed })
     }
 
     pub(super) fn is_version_1(&self) -> bool {
-        self.0.tbs_certificate().version() == Version::V1 && self.0.tbs_certificate().extensions().is_none()
+        self.decoded.tbs_certificate().version() == Version::V1
+            && self.decoded.tbs_certificate().extensions().is_none()
     }
 
     /// Returns whether this is an authority without name constraints.
     pub(super) fn may_issue(&self) -> bool {
-        let is_authority = matches!(self.0.tbs_certificate().get_extension::<BasicConstraints>(), Ok(Some((_, basic))) if basic.ca);
+        let is_authority = matches!(self.decoded.tbs_certificate().get_extension::<BasicConstraints>(), Ok(Some((_, basic))) if basic.ca);
         self.is_version_1() || is_authority && !self.constrains_names()
     }
 
     pub(super) fn constrains_names(&self) -> bool {
-        !matches!(self.0.tbs_certificate().get_extension::<NameConstraints>(), Ok(None))
+        !matches!(self.decoded.tbs_certificate().get_extension::<NameConstraints>(), Ok(None))
     }
 
     pub(super) fn is_issued_by(&self, issuer: &Self, algorithms: &WebPkiSupportedAlgorithms) -> bool {
-        let body = self.0.tbs_certificate();
-        let (Ok(key), Ok(message)) = (issuer.key(), body.to_der()) else { return false };
-        body.issuer() == issuer.0.tbs_certificate().subject()
-            && is_signed(&key, algorithms.all, &message, self.0.signature().raw_bytes())
+        let Ok(key) = issuer.key() else { return false };
+        self.decoded.tbs_certificate().issuer() == issuer.decoded.tbs_certificate().subject()
+            && is_signed(&key, algorithms.all, &self.signed, self.decoded.signature().raw_bytes())
     }
 
     pub(super) fn check_dates(&self, now: UnixTime) -> Result<(), CertificateError> {
-        let validity = self.0.tbs_certificate().validity();
+        let validity = self.decoded.tbs_certificate().validity();
         if now.as_secs() < validity.not_before.to_unix_duration().as_secs() {
             return Err(CertificateError::NotValidYet);
         }
@@ -59,7 +68,7 @@ impl Parsed {
     /// Matches a host as libpq does: against the alternative names, and against the common name if there is
     /// no alternative name of the host's type.
     pub(super) fn is_for(&self, name: &ServerName<'_>) -> bool {
-        let (body, host) = (self.0.tbs_certificate(), name.to_str());
+        let (body, host) = (self.decoded.tbs_certificate(), name.to_str());
         let Ok(alternatives) = body.get_extension::<SubjectAltName>() else { return false };
         let address = host.parse().ok().map(|address| match address {
             IpAddr::V4(address) => address.octets().to_vec(),
@@ -83,7 +92,7 @@ impl Parsed {
     }
 
     fn key(&self) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
-        let key = self.0.tbs_certificate().subject_public_key_info().to_der();
+        let key = self.decoded.tbs_certificate().subject_public_key_info().to_der();
         key.map(Into::into).map_err(|_| CertificateError::BadEncoding)
     }
 }
@@ -119,7 +128,26 @@ fn matches_host(pattern: &[u8], host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use rustls::pki_types::pem::PemObject as _;
+
     use super::*;
+    use crate::connection::tls::crypto_provider;
+
+    /// Self-signed, with dates before 2050 in four-digit years, as `openssl ca -startdate` used to write them.
+    const WITH_LONG_DATES: &str = "-----BEGIN CERTIFICATE-----
+MIHEMHgCAQEwBQYDK2VwMA0xCzAJBgNVBAMMAmRiMCIYDzIwMjQwMTAxMDAwMDAw
+WhgPMjA0NDAxMDEwMDAwMDBaMA0xCzAJBgNVBAMMAmRiMCowBQYDK2VwAyEAoD6w
+X9H3Tc2aWigG5GgO3PpNNmr/og5wkt/9kFNc2ekwBQYDK2VwA0EAMLMM+JI/2qsJ
+iFmX+X/4GxParuirweGbCvuWUoT7CyilOfiBPyih3ZJcFmvPJQ+ndTVRkDRmDJHo
+8XWHad0nAA==
+-----END CERTIFICATE-----";
+
+    #[test]
+    fn a_signature_is_checked_against_the_original_encoding() {
+        let der = CertificateDer::from_pem_slice(WITH_LONG_DATES.as_bytes()).expect("PEM");
+        let certificate = Parsed::of(&der).expect("a certificate");
+        assert!(certificate.is_issued_by(&certificate, &crypto_provider().signature_verification_algorithms));
+    }
 
     #[test]
     fn a_wildcard_matches_one_label() {
