@@ -96,8 +96,7 @@ fn on_node(library: &str) -> anyhow::Result<String> {
     let manifest: Value =
         serde_json::from_str(&std::fs::read_to_string(format!("{directory}package.json"))?)?;
     let version = manifest["dependencies"][library].as_str().unwrap_or_default();
-    let node = format!("{directory}node_modules/node/bin/node");
-    Ok(format!("{version}, Node {}", first_line(Command::new(node).arg("--version"))?))
+    Ok(format!("{version}, Node {}", first_line(Command::new("node").arg("--version"))?))
 }
 
 /// Returns the version and settings of the PostgreSQL that the whole family uses.

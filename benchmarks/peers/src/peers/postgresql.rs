@@ -102,7 +102,7 @@ pub(crate) fn load(peer: Peer) -> Command {
         Peer::GraphileWorker => "graphile-worker.mjs",
         _ => "../millpond/load.mjs",
     };
-    let mut node = Command::new(directory.join("node_modules/node/bin/node"));
+    let mut node = Command::new("node");
     node.arg(directory.join(script));
     node
 }

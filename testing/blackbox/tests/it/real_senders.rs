@@ -11,8 +11,7 @@ use millpond_blackbox::server::Launch;
 
 use crate::python;
 
-/// The first Node version with a stable built-in test runner.
-const NODE_MIN: u32 = 20;
+const NODE_MIN: u32 = 26;
 
 #[test]
 fn events_from_the_node_cloudevents_sdk_round_trip() {
@@ -59,7 +58,7 @@ pub(crate) fn against_a_server(tests: &mut Command) -> Output {
 
 pub(crate) fn check_node() {
     let output = Command::new("node").arg("--version").output();
-    let output = output.expect("Node is missing: these tests need version 20 or later");
+    let output = output.expect("Node is missing: these tests need version 26 or later");
     let version = String::from_utf8_lossy(&output.stdout).into_owned();
     let major = version.trim_start_matches('v').split('.').next().and_then(|major| major.parse::<u32>().ok());
     assert!(major.is_some_and(|major| major >= NODE_MIN), "Node is {version}, expected {NODE_MIN} or later");
