@@ -165,6 +165,39 @@ test('a cap bounds the calls in flight, leases only what can start, and starves 
   await fc.assert(fc.property(workloads, check), { numRuns: Number(process.env.MILLPOND_TEST_CAP_RUNS ?? 80) })
 })
 
+/** Runs the backlogs `a`, `b` and `c` in one slot. Returns the starts after the `idle` queues get a job each. */
+async function startsAfterReport(idle) {
+  const server = memoryServer([1], () => {})
+  const fields = { lease_generation: '1', retry_count: 0, retry_limit: 0, expire_in: '900s' }
+  let sentCount = 0
+  const send = (queue) => server.ready.push({ ...fields, id: `${sentCount++}`, queue })
+  for (const queue of 'abc'.repeat(10)) send(queue)
+  const session = new Session(fakeConnection(server.request))
+  const cap = new Cap(1, () => session.watchers.acknowledge())
+  const starts = []
+  const kind = batchKind(session, async ([{ queue }]) => {
+    starts.push(queue)
+    await sleep(1000)
+  })
+  const starting = [...'abc', ...idle].map((queue) => Worker.start(session, queue, kind, { batchSize: 1, cap }))
+  await clock.advance(6500)
+  starts.length = 0
+  for (const queue of idle) send(queue)
+  await clock.advance(6000)
+  const stopped = Promise.all(starting.map(async (worker) => (await worker).stop()))
+  await clock.advance(2000)
+  await stopped
+  return starts.join('')
+}
+
+test('a reported job takes the next slot ahead of the backlogs', async () => {
+  assert.match(await startsAfterReport('x'), /^x(abc|bca|cab)/)
+})
+
+test('reported jobs alternate with the backlogs', async () => {
+  assert.match(await startsAfterReport('xyz'), /^x[abc]y[abc]z[abc]$/)
+})
+
 test('a handler that hangs in the last slot is reported after 60 s, until it returns', async () => {
   const server = memoryServer([1], () => {})
   server.ready.push({ id: 'j', queue: 'q', lease_generation: '1', retry_count: 0, retry_limit: 0, expire_in: '900s' })

@@ -5,6 +5,8 @@
  *   its slot until the handler returns, even after a timeout or a cancellation.
  * - No worker starves. Those that expect a job get free slots in the order of their requests, and a full cap regularly
  *   asks the server whether the others have one.
+ * - A worker for which the server has reported a job goes before those with a backlog, because a named limit may stay
+ *   idle until it fetches. While both kinds wait, they alternate.
  * - Without a free slot, no worker fetches or watches for jobs, because that would keep its turn at a named limit.
  */
 
@@ -33,6 +35,10 @@ export class Cap {
   readonly #workers = new Set<CappedWorker>()
   /** The workers that have requested slots, oldest request first. */
   readonly #line = new Set<CappedWorker>()
+  /** The workers in line for which the server has reported a job. The others have a backlog. */
+  readonly #reported = new Set<CappedWorker>()
+  /** Whether the last turn went to a reported job while a backlog waited. */
+  #isBacklogNext = false
   #freeSlots: number
   /** The handlers that have run on for `STUCK_MS` after the end of their attempt. */
   #hungCount = 0
@@ -76,7 +82,14 @@ export class Cap {
     return this.allowance(worker) > 0
   }
 
+  /** Puts a worker in line as soon as its watch reports a job, so that no backlog takes the slot while it wakes. */
+  noteReported(worker: CappedWorker): void {
+    this.#line.add(worker)
+    this.#reported.add(worker)
+  }
+
   withdraw(worker: CappedWorker): void {
+    this.#reported.delete(worker)
     if (this.#line.delete(worker)) this.#wakeNext()
   }
 
@@ -87,6 +100,7 @@ export class Cap {
 
   /** Takes slots for a fetch, which ends the worker's turn. */
   reserve(worker: CappedWorker, slots: number): void {
+    if (slots > 0) this.#isBacklogNext = this.#reported.has(worker) && this.#line.size > this.#reported.size
     this.#take(slots)
     this.withdraw(worker)
   }
@@ -135,9 +149,12 @@ export class Cap {
   /** Returns the workers in line for which a slot is free. */
   #next(): CappedWorker[] {
     const next: CappedWorker[] = []
-    for (const worker of this.#line) {
-      if (next.length >= this.#freeSlots) break
-      next.push(worker)
+    const reported = this.#reported.values()
+    const backlogs = this.#line.values().filter((worker) => !this.#reported.has(worker))
+    const count = Math.min(this.#freeSlots, this.#line.size)
+    for (let isBacklog = this.#isBacklogNext; next.length < count; isBacklog = !isBacklog) {
+      const worker = (isBacklog ? backlogs : reported).next().value
+      if (worker) next.push(worker)
     }
     return next
   }

@@ -347,7 +347,10 @@ export class Worker {
       this.#vitals?.noteWaiting()
       if (!this.#mayFetch() || (isInLine && this.#allowedJobs() === 0))
         await new Promise<void>((resolve) => (this.#wake = resolve))
-      else ready ||= await this.#watch.wait(this.#maxJobs())
+      else if (!ready) {
+        ready = await this.#watch.wait(this.#maxJobs())
+        if (ready) this.#cap?.noteReported(this.#capped)
+      }
       // Handlers that finish in the same tick share the request.
       await (this.#kind.blocking?.nextTurn() ?? endOfTick())
       // A fetch that overtook a hold would start the jobs that it is meant to delay.
