@@ -11,7 +11,7 @@ import { untilState, useClient } from './support/client.mjs'
 import { HOUR_MS } from './support/heartbeats.mjs'
 import { quickenHeartbeats, startProxy } from './support/proxy.mjs'
 import { temporaryDirectory } from './support/server.mjs'
-import { eventually } from './support/wait.mjs'
+import { DEADLINE_MS, eventually } from './support/wait.mjs'
 
 const fixture = useClient()
 
@@ -136,4 +136,24 @@ test('an application that raises the signal again exits after the drain', async 
   worker.child.stdin.write('\n')
   assert.deepEqual(await worker.exited, [null, 'SIGTERM'])
   assert.equal(await handle.result(), 0)
+})
+
+/** Runs a bash script on a terminal of its own, and returns the output. */
+async function onTerminal(t, script) {
+  const worker = join(import.meta.dirname, 'support/raw-worker.mjs')
+  const env = { ...process.env, NODE: process.execPath, WORKER: worker, SERVER: fixture.server.url, SCRIPT: script }
+  const child = spawn('script', ['-qec', 'bash -c "$SCRIPT"', '/dev/null'], { env, timeout: DEADLINE_MS })
+  t.after(() => child.kill('SIGKILL'))
+  return (await child.stdout.toArray()).join('')
+}
+
+test('SIGTERM takes the terminal out of raw mode', async (t) => {
+  const output = await onTerminal(t, '"$NODE" "$WORKER"; echo "status $?"; stty -a')
+  assert.match(output, /status 143/)
+  for (const mode of ['isig', 'icanon', 'echo']) assert.match(output, new RegExp(`\\s${mode}\\s`))
+})
+
+test('SIGTERM ends a background job in raw mode, and does not stop it', async (t) => {
+  const output = await onTerminal(t, 'set -m; STOPS=1 "$NODE" "$WORKER"; bg; wait %1; echo "status $?"')
+  assert.match(output, /status 143/)
 })

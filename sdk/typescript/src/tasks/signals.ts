@@ -6,6 +6,7 @@
 import { constants } from 'node:os'
 
 import { now } from '../base/clock.js'
+import { restoreTerminal } from './terminal.js'
 
 /** nodemon restarts a process with it. It has other uses, so it stops workers only if it would kill the process. */
 const RESTART = 'SIGUSR2'
@@ -74,6 +75,7 @@ async function onSignal(signal: NodeJS.Signals): Promise<void> {
   if (process.listeners(signal).some((each) => OURS in each)) return
   // The first process of a container ignores signals for which it has no listener.
   if (process.pid === 1) process.exit(128 + constants.signals[signal])
+  restoreTerminal()
   process.kill(process.pid, signal)
 }
 
