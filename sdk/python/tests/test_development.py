@@ -2,6 +2,8 @@
 
 import asyncio
 import signal
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -98,3 +100,25 @@ def test_reload_survives_a_syntax_error_and_leaves_no_process(tasks, worker, num
     assert process.wait(WAIT) == (0 if number == signal.SIGINT else -number)
     started("shutdown")
     eventually(lambda: not any(map(is_running, runs("startup"))))
+
+
+def test_ctrl_z_suspends_a_worker_under_reload(tasks):
+    def is_suspended(pid):
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] == "T"
+
+    # A shell starts a job in this way. In a new session, the kernel would discard SIGTSTP.
+    process = subprocess.Popen([sys.executable, "-m", "millpond", "worker", "tasks:app", "--reload"], process_group=0)
+    try:
+        [listed] = eventually(tasks.app.workers)
+        for _ in range(2):
+            process.send_signal(signal.SIGTSTP)
+            eventually(lambda: is_suspended(process.pid) and is_suspended(listed["process_id"]))
+            handle = tasks.add.enqueue(2, 3)
+            process.send_signal(signal.SIGCONT)
+            assert handle.result(WAIT) == 5
+        process.send_signal(signal.SIGTSTP)
+        eventually(lambda: is_suspended(process.pid) and is_suspended(listed["process_id"]))
+    finally:
+        process.kill()
+        process.wait()
+    eventually(lambda: not is_running(listed["process_id"]))

@@ -50,6 +50,8 @@ class Fetcher:
         self._watcher = watcher
         self._wake = wake
         self._reserved = 0
+        self._has_passed_backlog = False
+        """Whether the last fetch was for a reported job, while a queue with a backlog waited."""
         self._number = 0
         self._abandoned: list[int] = []
 
@@ -73,20 +75,41 @@ class Fetcher:
         if self._leases.is_storing_hold:
             # A fetch could arrive before the hold, and lease jobs of any queue that shares the held limit.
             free = 0
+        if self._watcher.is_peeking:
+            free -= 1
+        due = [source for source in idle if free > 0 and self._is_due(source)]
+        while due and free > 0:
+            source = self._take_turn(due)
+            count = min(free, self._room(source), JOBS_PER_REQUEST)
+            free -= count
+            self._reserved += count
+            source.is_fetching = True
+            source.is_ready = False
+            source.is_reported = False
+            self._link.spawn(self._fetch(source, count, take_batch(completions[source.name])))
         for source in idle:
-            completed = completions[source.name]
-            is_due = free > 0 and (source.is_ready or completed) and now() >= source.retry_at
-            if is_due and (count := min(free, self._room(source), JOBS_PER_REQUEST)) > 0:
-                free -= count
-                self._reserved += count
-                source.is_fetching = True
-                source.is_ready = False
-                self.sources.remove(source)
-                self.sources.append(source)
-                self._link.spawn(self._fetch(source, count, take_batch(completed)))
-            if completed:
+            if completed := completions[source.name]:
                 self._leases.send("complete", list(completed))
                 completed.clear()
+
+    def _is_due(self, source: Source) -> bool:
+        has_reason = source.is_ready or bool(self._leases.completions[source.name])
+        return has_reason and now() >= source.retry_at and self._room(source) > 0
+
+    def _take_turn(self, due: list[Source]) -> Source:
+        """Removes and returns the queue that fetches next.
+
+        A reported job goes ahead of backlogs, because a named limit may stay idle for it. It does not do so twice in a
+        row, or the backlogs could starve.
+        """
+        reported = [source for source in due if source.is_reported]
+        backlogs = [source for source in due if not source.is_reported]
+        source = (backlogs + reported if self._has_passed_backlog else reported + backlogs)[0]
+        self._has_passed_backlog = source.is_reported and bool(backlogs)
+        due.remove(source)
+        self.sources.remove(source)
+        self.sources.append(source)
+        return source
 
     def _room(self, source: Source) -> int:
         if source.concurrency is None:

@@ -46,6 +46,10 @@ class _Reloader:
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             if number != signal.SIGHUP or signal.getsignal(number) is signal.SIG_DFL:
                 signal.signal(number, self._on_signal)
+        if signal.getsignal(signal.SIGTSTP) is signal.SIG_DFL:
+            signal.signal(signal.SIGTSTP, self._suspend)
+        # The worker inherits this. It is not in the foreground group, so `stty tostop` would stop it when it logs.
+        signal.signal(signal.SIGTTOU, signal.SIG_IGN)
         for each in user_signals():
             if signal.getsignal(each) is not signal.SIG_IGN:
                 signal.signal(each, self._forward)
@@ -79,17 +83,26 @@ class _Reloader:
                 os.remove(importlib.util.cache_from_source(path))
         if not self._is_stopping:
             signal.pthread_sigmask(signal.SIG_BLOCK, user_signals())
-            # In its own session, it gets a Ctrl-C only once, from here.
+            # In its own process group, it gets a Ctrl-C only once, from here. In its own session, the kernel would
+            # discard its SIGTSTP.
             self._worker = subprocess.Popen(
                 [sys.executable, *self._arguments],
                 env=os.environ | {_VARIABLE: str(os.getpid())},
-                start_new_session=True,
+                process_group=0,
             )
             unblock_user_signals()
 
     def _forward(self, number: int, _: object) -> None:
         if self._worker:
             self._worker.send_signal(number)
+
+    def _suspend(self, number: int, frame: object) -> None:
+        """Stops the worker and this process, and resumes the worker after `fg` or `bg`."""
+        self._forward(number, frame)
+        signal.signal(number, signal.SIG_DFL)
+        signal.raise_signal(number)
+        signal.signal(number, self._suspend)
+        self._forward(signal.SIGCONT, frame)
 
     def _on_signal(self, *_: object) -> None:
         self._is_stopping = True

@@ -293,7 +293,7 @@ class Supervisor:
         timeout = self._settings.shutdown_timeout
         self._interrupt_at = now() + timeout
         self._pool.stop()
-        self._watcher.renew()
+        self._watcher.stop()
         if count := len(self._leases.held):
             signals = "twice" if self._has_stopped_itself else "again"
             logger.info(

@@ -20,6 +20,8 @@ _RENEWAL_DELAY = 0.1
 # How long a watch goes on waiting for a queue without a free slot. Short jobs would otherwise cost two watches each.
 _WITHDRAWAL_DELAY = 0.1
 _POLL_INTERVAL = 1.0
+# The least time between two peeks. Each leaves a slot unused for one round trip.
+_PEEK_INTERVAL = 0.25
 _FAREWELL_TIMEOUT = 0.5
 _STOPPING_MAX = 1000
 
@@ -37,6 +39,8 @@ class Source:
     """The most jobs of it in one slot."""
     is_ready: bool = True
     """Whether it may have a job, so that the worker should fetch instead of watch."""
+    is_reported: bool = False
+    """Whether a watch has reported a job since its last fetch. A named limit may be reserved for that job."""
     is_fetching: bool = False
     retry_at: float = 0
     least_timeout: float = 0
@@ -63,6 +67,13 @@ class Watcher:
         self._wake = wake
         self._covered: set[Source] | None = None
         """What the latest watch waits for, while it is in flight."""
+        self._listed: list[Source] = []
+        """The queues of the latest watch."""
+        self._is_stopping = False
+        self._was_full = False
+        """Whether all slots were taken since the last peek, so that a job may have gone unnoticed."""
+        self._next_peek_at = 0.0
+        """It is infinite during a peek."""
         self._number = 0
         self._last_cancellation = 0
         self._renew_at = 0.0
@@ -77,12 +88,18 @@ class Watcher:
         """Whether the server knows which of the worker's cancelled tasks have ended."""
         return not self._link.has_watches or self._confirmed == self._acknowledgement()
 
+    @property
+    def is_peeking(self) -> bool:
+        """Whether a watch that does not wait is in flight, for which the worker keeps a slot free."""
+        return self._next_peek_at == math.inf
+
     def cover(self, sources: list[Source], wanted: set[Source], full: set[Source], free: int) -> None:
         """Sends a watch, unless the one in flight already waits for `wanted` and has the current acknowledgement.
 
         It stops waiting for those in `full`, which have no free slot, because a watch keeps a claim on a named limit.
         """
-        if now() < self._not_before:
+        self._was_full |= len(full) == len(sources)
+        if now() < self._not_before or self.is_peeking:
             return
         if not self._link.has_watches:
             self._not_before = now() + _POLL_INTERVAL
@@ -91,16 +108,27 @@ class Watcher:
             return
         acknowledgement = self._acknowledgement()
         is_due = (wanted or now() >= self._renew_at) if self._covered is None else not wanted <= self._covered
+        # A backlog would take the slot before the response arrives. Short jobs need no peek: their watch stays in flight.
+        is_peek = bool(is_due and wanted) and self._may_peek(sources)
+        if self._is_stopping:
+            sources = self._with_jobs(sources)
+            is_due = (is_due and sources) or set(sources) != set(self._listed)
         waits_for_full = bool(self._covered and self._covered & full)
         self._withdraw_at = min(self._withdraw_at, now() + _WITHDRAWAL_DELAY) if waits_for_full else math.inf
         if is_due or now() >= self._withdraw_at or acknowledgement != self._sent:
             self._covered = wanted
             self._sent = acknowledgement
+            self._listed = list(sources)
             self._number += 1
+            if is_peek:
+                self._was_full = False
+                self._next_peek_at = math.inf
             body = self._body(sources, wanted, min(free, JOBS_PER_REQUEST))
-            self._link.spawn(self._watch(body, list(sources), wanted))
+            self._link.spawn(self._watch(body, self._listed, wanted, is_peek=is_peek))
 
-    def renew(self) -> None:
+    def stop(self) -> None:
+        """Lists only the queues with jobs from now on, because a listed queue keeps its turn at a named limit."""
+        self._is_stopping = True
         self._covered = None
 
     async def leave(self) -> None:
@@ -108,6 +136,14 @@ class Watcher:
             body = {"worker": self._link.worker, "number": self._number + 1, "queues": []}
             with suppress(MillpondError):
                 await self._link.post("/workers:watch", body, _FAREWELL_TIMEOUT)
+
+    def _may_peek(self, sources: list[Source]) -> bool:
+        return self._was_full and now() >= self._next_peek_at and any(source.is_ready for source in sources)
+
+    def _with_jobs(self, sources: list[Source]) -> list[Source]:
+        leases = (*self._leases.held.values(), *self._leases.stopping, *self._leases.outlasted.values())
+        names = {lease.queue for lease in leases}
+        return [source for source in sources if source.is_fetching or source.name in names]
 
     def _acknowledgement(self) -> _Acknowledgement:
         stopping: dict[str, set[str]] = {}
@@ -132,14 +168,14 @@ class Watcher:
             "worker": self._link.worker,
             "number": self._number,
             # Only the response shows that a new acknowledgement has arrived, which `--drain` has to know.
-            "wait": duration(LONG_POLL if self._sent == self._confirmed else 0),
+            "wait": duration(LONG_POLL if self._sent == self._confirmed and not self.is_peeking else 0),
             "cancellations_after": self._sent.last_cancellation,
             "queues": queues,
         }
 
-    async def _watch(self, body: Wire, sources: list[Source], wanted: set[Source]) -> None:
+    async def _watch(self, body: Wire, sources: list[Source], wanted: set[Source], *, is_peek: bool) -> None:
         try:
-            response = await self._link.post("/workers:watch", body, wait=LONG_POLL)
+            response = await self._link.post("/workers:watch", body, wait=0 if is_peek else LONG_POLL)
         except MillpondError as error:
             # After a restart or takeover, the server may number its cancellations from a lower value.
             self._last_cancellation = 0
@@ -161,8 +197,12 @@ class Watcher:
                 self._last_cancellation = max(self._last_cancellation, job["number"])
                 self._leases.cancel(job)
             ready = [sources[index] for index in response["ready"]]
+            for source in wanted.intersection(ready):
+                source.is_reported |= not source.is_ready and not source.is_fetching
             # A server that is shutting down returns at once, without a job.
-            pause = 0 if wanted.intersection(ready) else _RENEWAL_DELAY
+            pause = 0 if is_peek or wanted.intersection(ready) else _RENEWAL_DELAY
+        if is_peek:
+            self._next_peek_at = now() + _PEEK_INTERVAL
         for source in ready:
             source.is_ready = True
         if body["number"] == self._number:
