@@ -112,7 +112,7 @@ class Watcher:
         is_peek = bool(is_due and wanted) and self._may_peek(sources)
         if self._is_stopping:
             sources = self._with_jobs(sources)
-            is_due = (is_due and sources) or set(sources) != set(self._listed)
+            is_due = bool(is_due and sources) or set(sources) != set(self._listed)
         waits_for_full = bool(self._covered and self._covered & full)
         self._withdraw_at = min(self._withdraw_at, now() + _WITHDRAWAL_DELAY) if waits_for_full else math.inf
         if is_due or now() >= self._withdraw_at or acknowledgement != self._sent:
