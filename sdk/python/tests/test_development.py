@@ -1,6 +1,7 @@
 """Inline mode, autodiscovery and `--reload`."""
 
 import asyncio
+import os
 import signal
 import subprocess
 import sys
@@ -110,6 +111,8 @@ def test_ctrl_z_suspends_a_worker_under_reload(tasks):
     process = subprocess.Popen([sys.executable, "-m", "millpond", "worker", "tasks:app", "--reload"], process_group=0)
     try:
         [listed] = eventually(tasks.app.workers)
+        # In a background group of the terminal's session, a breakpoint at import would stop it for good.
+        assert os.getsid(listed["process_id"]) != os.getsid(process.pid)
         for _ in range(2):
             process.send_signal(signal.SIGTSTP)
             eventually(lambda: is_suspended(process.pid) and is_suspended(listed["process_id"]))

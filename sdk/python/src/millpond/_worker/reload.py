@@ -5,7 +5,8 @@ import os
 import signal
 import subprocess
 import sys
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext, suppress
 
 from .application import unblock_user_signals, user_signals
 from .zombies import reap_zombies
@@ -48,8 +49,6 @@ class _Reloader:
                 signal.signal(number, self._on_signal)
         if signal.getsignal(signal.SIGTSTP) is signal.SIG_DFL:
             signal.signal(signal.SIGTSTP, self._suspend)
-        # The worker inherits this. It is not in the foreground group, so `stty tostop` would stop it when it logs.
-        signal.signal(signal.SIGTTOU, signal.SIG_IGN)
         for each in user_signals():
             if signal.getsignal(each) is not signal.SIG_IGN:
                 signal.signal(each, self._forward)
@@ -83,12 +82,11 @@ class _Reloader:
                 os.remove(importlib.util.cache_from_source(path))
         if not self._is_stopping:
             signal.pthread_sigmask(signal.SIG_BLOCK, user_signals())
-            # In its own process group, it gets a Ctrl-C only once, from here. In its own session, the kernel would
-            # discard its SIGTSTP.
+            # In its own session, it gets a Ctrl-C only once, from here, and a breakpoint can still read the terminal.
             self._worker = subprocess.Popen(
                 [sys.executable, *self._arguments],
                 env=os.environ | {_VARIABLE: str(os.getpid())},
-                process_group=0,
+                start_new_session=True,
             )
             unblock_user_signals()
 
@@ -96,18 +94,27 @@ class _Reloader:
         if self._worker:
             self._worker.send_signal(number)
 
-    def _suspend(self, number: int, frame: object) -> None:
-        """Stops the worker and this process, and resumes the worker after `fg` or `bg`."""
-        self._forward(number, frame)
-        signal.signal(number, signal.SIG_DFL)
-        signal.raise_signal(number)
-        signal.signal(number, self._suspend)
-        self._forward(signal.SIGCONT, frame)
+    def _suspend(self, number: int, _: object) -> None:
+        """Stops the worker and this process until `fg` or `bg`."""
+        with _stopped(self._worker.pid) if self._worker and self._worker.poll() is None else nullcontext():
+            signal.signal(number, signal.SIG_DFL)
+            signal.raise_signal(number)
+            signal.signal(number, self._suspend)
 
     def _on_signal(self, *_: object) -> None:
         self._is_stopping = True
         if self._worker:
             self._worker.terminate()
+
+
+@contextmanager
+def _stopped(pid: int) -> Iterator[None]:
+    """Stops a process. Another resumes it when its input closes, so that it also resumes if this one is killed."""
+    resume = f"import os, signal, sys; sys.stdin.read(); os.kill({pid}, signal.SIGCONT)"
+    with subprocess.Popen([sys.executable, "-ISc", resume], stdin=subprocess.PIPE, start_new_session=True):
+        # The kernel discards a SIGTSTP to the leader of another session.
+        os.kill(pid, signal.SIGSTOP)
+        yield
 
 
 def _say(text: str) -> None:
