@@ -86,7 +86,8 @@ test('a large call shows its failed and unfinished children, and pages through t
 test('ending a sleep leaves the wait beside it open', async t => {
   const env = await withQueues('sleep')
   const page = await open(t, server)
-  const id = await jobWithSteps(env, 'book', [{ kind: 'wait', name: 'approval' }, { kind: 'sleep', name: 'reminder', duration: '1d' }])
+  const waits = [{ kind: 'wait', name: 'approval' }, { kind: 'sleep', name: 'reminder', duration: '1d' }]
+  const id = await jobWithSteps(env, 'book', waits.map(step => ({ ...step, workflow: { name: 'book', version: 1 } })))
   await page.goto(env.at(`/ui/queues/book/jobs/${id}`))
   await click(page, 'End the sleep…')
   await click(page, 'Stop waiting')
