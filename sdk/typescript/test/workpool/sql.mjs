@@ -128,10 +128,13 @@ export function sqlTests(store) {
 
   test('a mutation whose lease is overdue in SQL renews it and runs again without using an attempt', async (t) => {
     let runs = 0
-    const { workpool, ctx, until, lines } = await setUp(t, store, {
+    // Only in its own environment: the server's commits for the tests beside it expect no other writer.
+    const backdate = `update millpond.delivery set due_at = 1
+      where state = 2 and environment = (select number from millpond.environment where name = $1)`
+    const { workpool, ctx, until, lines, environment } = await setUp(t, store, {
       write: mutation(async (ctx) => {
         // The stored deadline is in the past after an outage, until the server writes the lease again.
-        if (++runs === 1) await runSql(store.databaseUrl, 'update millpond.delivery set due_at = 1 where state = 2')
+        if (++runs === 1) await runSql(store.databaseUrl, backdate, [environment])
         await insert(ctx, 'overdue')
       })
     })

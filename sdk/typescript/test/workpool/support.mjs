@@ -73,7 +73,7 @@ export async function setUp(t, store, functions = {}, options = {}) {
     }
   }
 
-  return { workpool, ctx, millpond, lines, connect, spawn, until, counts, drained }
+  return { workpool, ctx, millpond, lines, connect, spawn, until, counts, drained, environment: address.environment }
 }
 
 /** Returns a promise with an `open` method that resolves it. */
