@@ -171,7 +171,7 @@ impl Server {
             request = request.header("host", "127.0.0.1:8400");
         }
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         self.raw(request.body(body.into()).expect("a valid request")).await
     }
