@@ -62,7 +62,7 @@ test('a job with 31 steps, or one that waits for something else, is suspended at
     [(job) => job.sleepFor('nap', 10), 32]
   ]) {
     const world = await resume(rest, { stepCount })
-    assert.deepEqual([world.server.state, world.count('watch')], ['suspended', 0])
+    assert.deepEqual([world.server.state, world.count('step_wait')], ['suspended', 0])
   }
 })
 
@@ -73,12 +73,12 @@ test('a stopping worker does not wait', async () => {
     return callOf(10)(job)
   }
   await resume(stopAndCall, { world })
-  assert.deepEqual([world.server.state, world.count('watch')], ['suspended', 0])
+  assert.deepEqual([world.server.state, world.count('step_wait')], ['suspended', 0])
 })
 
-test('the wait ends when an older server refuses the watch', async () => {
+test('the wait ends when an older server refuses the step wait', async () => {
   const world = new MemoryJob()
   world.untilDue = () => Promise.reject(new MillpondError('unknown_field', 'wait', { field: 'wait', status: 400 }))
   await resume(callOf(10), { world })
-  assert.deepEqual([world.server.state, world.count('watch')], ['suspended', 1])
+  assert.deepEqual([world.server.state, world.count('step_wait')], ['suspended', 1])
 })

@@ -154,15 +154,15 @@ test('only a job that may have a busy branch asks to be resumed, and only once',
   }
 })
 
-test('the server holds the watch of a busy job until its signal arrives', async (t) => {
+test('the server holds the step wait of a busy job until its signal arrives', async (t) => {
   const { queue, proxy, proxied } = await setUp(t)
   const responses = []
-  const isWatch = ({ body }) => body.includes('"wait":')
-  proxy.delay = (request, response) => void (isWatch(request) && responses.push(JSON.parse(response)))
+  const isStepWait = ({ body }) => body.includes('"wait":')
+  proxy.delay = (request, response) => void (isStepWait(request) && responses.push(JSON.parse(response)))
   const { id } = await queue.send(null)
   await proxied.work((_, job) => job.race([job.receiveSignal('go'), job.step('busy', () => new Promise(() => {}))]))
-  await eventually('a watch is in flight', () =>
-    proxy.requests.some((request) => isWatch(request) && request.isPending)
+  await eventually('a step wait is in flight', () =>
+    proxy.requests.some((request) => isStepWait(request) && request.isPending)
   )
   await queue.sendSignal(id, 'go', 7)
   assert.equal(await queue.result(id), 7)

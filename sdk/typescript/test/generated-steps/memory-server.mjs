@@ -40,7 +40,7 @@ export class MemoryServer {
   #children = []
   #onChild
   /** The `:step` with `wait` that is in flight. */
-  #watch
+  #stepWait
 
   constructor(clock, onChild) {
     this.#onChild = onChild
@@ -82,17 +82,17 @@ export class MemoryServer {
 
   /** Resolves when a `:step` with `wait` is due for its response. */
   untilDue({ steps, wait }) {
-    this.#watch?.end()
+    this.#stepWait?.end()
     const numbers = steps.map(({ number }) => number)
     if (numbers.some((number) => this.steps[number].state !== 'pending')) return undefined
     return new Promise((resolve) => {
       const end = () => {
         this.#clock.clearTimeout(timer)
-        this.#watch = undefined
+        this.#stepWait = undefined
         resolve()
       }
       const timer = this.#clock.setTimeout(end, milliseconds(wait))
-      this.#watch = { numbers, end }
+      this.#stepWait = { numbers, end }
     })
   }
 
@@ -110,7 +110,7 @@ export class MemoryServer {
   }
 
   fail(isTerminal) {
-    this.#watch?.end()
+    this.#stepWait?.end()
     this.#resumes = false
     this.state = isTerminal || this.retryCount === RETRY_LIMIT ? 'failed' : 'ready'
     this.retryCount += 1
@@ -133,7 +133,7 @@ export class MemoryServer {
   }
 
   #settle(verb, { wait_for, failed_steps = [], departed }, isTerminal) {
-    this.#watch?.end()
+    this.#stepWait?.end()
     if (departed) verb = 'release'
     for (const number of failed_steps) this.steps[number].superseded = !this.steps[number].final
     this.#awaited = wait_for
@@ -275,7 +275,7 @@ export class MemoryServer {
   #end(step, fields) {
     if (step.state !== 'pending') return
     Object.assign(step, fields, { end_time: this.#time() })
-    if (this.#watch?.numbers.includes(step.number)) this.#watch.end()
+    if (this.#stepWait?.numbers.includes(step.number)) this.#stepWait.end()
     if (this.#awaited?.includes(step.number)) this.#resume()
   }
 

@@ -12,7 +12,7 @@ export const child = (site, ms) => ({ queue: 'children', data: { site, ms } })
 export class MemoryJob {
   clock = manualClock()
   server = new MemoryServer(this.clock, () => {})
-  /** Each has its `route`, which is `watch` for a `:step` with `wait`, its `body` and its `signal`. */
+  /** Each has its `route`, which is `step_wait` for a `:step` with `wait`, its `body` and its `signal`. */
   requests = []
   /** Can delay a request, or throw in place of the server. */
   before = () => {}
@@ -42,10 +42,10 @@ export class MemoryJob {
   async #request(path, { json, signal, ...options }) {
     const verb = path.split(/[:/]/).at(-1)
     const body = json ? JSON.parse(json) : options.body
-    const route = body?.wait ? 'watch' : verb
+    const route = body?.wait ? 'step_wait' : verb
     this.requests.push({ route, body, signal })
     await this.before(route)
-    if (route === 'watch') await this.untilDue(body)
+    if (route === 'step_wait') await this.untilDue(body)
     return JSON.parse(JSON.stringify(this.server.respond(verb, body)))
   }
 }

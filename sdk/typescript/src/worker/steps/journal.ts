@@ -92,7 +92,7 @@ export class LeaseJournal implements Journal {
     return this.#lease.state.name === 'held' && !this.#lease.isSettledByHandler
   }
 
-  get canWatch(): boolean {
+  get canWaitForSteps(): boolean {
     const { server } = this.#session.connection
     return this.isWritable && server.supports('step_order') && server.supports('step_wait')
   }
@@ -162,7 +162,7 @@ export class LeaseJournal implements Journal {
     }
   }
 
-  async watch(reads: Write[]): Promise<boolean> {
+  async waitForSteps(reads: Write[]): Promise<boolean> {
     const { id, leaseGeneration: lease_generation } = this.job
     const steps = reads.map((read) => ({ id, lease_generation, ...read }))
     this.#settled ??= abortedAfter(this.#attempt.settled)

@@ -1,6 +1,6 @@
 /**
- * The calls whose steps are pending: sleeps, waits and retry delays. Only a poll ends one. A watch, which is a request that
- * the server holds, says when to poll, and without one they are polled once a second.
+ * The calls whose steps are pending: sleeps, waits and retry delays. Only a poll ends one. A step wait, which is a
+ * request that the server holds, says when to poll, and without one they are polled once a second.
  */
 
 import { clearTimeout, now, setTimeout } from '../../base/clock.js'
@@ -18,10 +18,10 @@ export class Parked {
   readonly #sequence: Sequence
   readonly #resumes = new Map<Call, () => void>()
   #next: { timer: NodeJS.Timeout; at: number } | undefined
-  /** The calls of the latest watch, until it has returned and its poll has ended. */
-  #watched: Set<Call> | undefined
-  /** Keeps a watch that fails or returns at once from being repeated in a loop. */
-  #nextWatchAt = 0
+  /** The calls of the latest step wait, until it has returned and its poll has ended. */
+  #covered: Set<Call> | undefined
+  /** Keeps a step wait that fails or returns at once from being repeated in a loop. */
+  #nextStepWaitAt = 0
 
   constructor(journal: Journal, sequence: Sequence) {
     this.#journal = journal
@@ -36,8 +36,8 @@ export class Parked {
     return this.#resumes.size
   }
 
-  get canWatch(): boolean {
-    return this.#journal.canWatch === true && now() >= this.#nextWatchAt
+  get canWaitForSteps(): boolean {
+    return this.#journal.canWaitForSteps === true && now() >= this.#nextStepWaitAt
   }
 
   has(call: Call): boolean {
@@ -62,11 +62,11 @@ export class Parked {
     return calls
   }
 
-  /** Starts a watch, unless the one in flight covers as many calls as it can. The server then ends that one. */
-  watch(): void {
-    if (!this.canWatch) return
+  /** Starts a step wait, unless the one in flight covers as many calls as it can. The server then ends that one. */
+  waitForSteps(): void {
+    if (!this.canWaitForSteps) return
     const calls = this.calls.slice(0, STEPS_PER_REQUEST)
-    if (!this.#isWatching(calls)) void this.#watch(calls)
+    if (!this.#covers(calls)) void this.#sendStepWait(calls)
   }
 
   async poll(): Promise<void> {
@@ -93,27 +93,27 @@ export class Parked {
     }
   }
 
-  async #watch(calls: Call[]): Promise<void> {
-    const watched = new Set(calls)
+  async #sendStepWait(calls: Call[]): Promise<void> {
+    const covered = new Set(calls)
     const startedAt = now()
-    this.#watched = watched
-    const hasEnded = await this.#journal.watch?.(calls.map(readOf))
-    if (hasEnded && this.#watched === watched) await this.poll()
-    if (this.#watched !== watched) return
-    this.#watched = undefined
-    if (calls.every((call) => this.has(call))) this.#nextWatchAt = startedAt + POLL_MS
-    // The runner decides whether to watch again.
+    this.#covered = covered
+    const hasEnded = await this.#journal.waitForSteps?.(calls.map(readOf))
+    if (hasEnded && this.#covered === covered) await this.poll()
+    if (this.#covered !== covered) return
+    this.#covered = undefined
+    if (calls.every((call) => this.has(call))) this.#nextStepWaitAt = startedAt + POLL_MS
+    // The runner decides whether to send another.
     if (this.size > 0) this.#sequence.schedule()
   }
 
-  #isWatching(calls: Call[]): boolean {
-    return calls.every((call) => this.#watched?.has(call))
+  #covers(calls: Call[]): boolean {
+    return calls.every((call) => this.#covered?.has(call))
   }
 
   #onPollDue(): void {
     const { calls } = this
     this.#unschedule()
-    if (!this.canWatch || !this.#isWatching(calls)) void this.poll()
+    if (!this.canWaitForSteps || !this.#covers(calls)) void this.poll()
     else for (const call of calls) this.#schedule(call)
   }
 

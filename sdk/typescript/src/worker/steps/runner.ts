@@ -105,7 +105,7 @@ export class StepRunner {
       onTick: () => this.#onTick(),
       onEmpty: () => {
         this.#onEmpty()
-        if (this.parked.size > 0 && this.#staysOnWorker()) this.parked.watch()
+        if (this.parked.size > 0 && this.#staysOnWorker()) this.parked.waitForSteps()
       },
       graceMs: () => this.rules.graceMs,
       onOverdue: (missing, isBlocking) => this.#onOverdue(missing, isBlocking),
@@ -234,7 +234,7 @@ export class StepRunner {
   async invoke(call: Call, run: () => Promise<unknown>): Promise<unknown> {
     this.hasRunStep = true
     call.enter('running')
-    // The parked calls are watched while a step runs.
+    // A step wait covers the parked calls while a step runs.
     if (this.parked.size > 0) this.sequence.schedule()
     const noteEnded = this.journal.noteRunning?.(call)
     try {
@@ -447,13 +447,13 @@ export class StepRunner {
       for (const call of open) call.reject(this.#state.reason)
     }
     if (this.#handlerState !== 'running') return this.#onDrained?.()
-    // Without a watch, the worker would not learn in time that the call has ended.
-    if (this.#idle?.isForCall && !this.parked.canWatch) this.#endIdle()
+    // Without a step wait, the worker would not learn in time that the call has ended.
+    if (this.#idle?.isForCall && !this.parked.canWaitForSteps) this.#endIdle()
     if (this.#state.name !== 'running' || this.#release(this.#held.calls[0]) || this.#idle) return
     if (this.#declined.size > 0) return this.#beginIdle(0)
     if (this.#unnumbered.size === 0 && !this.#onlyWaits()) return
     const lingerMs = Math.max(this.lingerMs, this.#awaitedAt < this.sequence.position ? BRANCH_LINGER_MS : 0)
-    const callMs = this.parked.canWatch ? this.#callLinger.durationMs(this.parked.calls) : 0
+    const callMs = this.parked.canWaitForSteps ? this.#callLinger.durationMs(this.parked.calls) : 0
     if (callMs > lingerMs) return this.#beginIdle(callMs, true)
     this.#beginIdle(Math.min(lingerMs, this.journal.remainingMs * LINGER_SHARE_MAX))
   }

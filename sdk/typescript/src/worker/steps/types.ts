@@ -142,10 +142,10 @@ export interface Journal {
   throwIfEnded(): void
   /** Returns the step as it is stored, or nothing if the server is too old for such a write. */
   store(write: Write): Promise<StoredStep | undefined>
-  /** Whether the server can be asked for `watch`. */
-  readonly canWatch?: boolean
+  /** Whether the server can be asked for `waitForSteps`. */
+  readonly canWaitForSteps?: boolean
   /** Waits for one of these pending steps to end, and returns whether one has. It can return early, but never rejects. */
-  watch?(reads: Write[]): Promise<boolean>
+  waitForSteps?(reads: Write[]): Promise<boolean>
   /** Differs after each call of `job.complete`. */
   readonly completion?: object | undefined
   /** Stores the result of a step during which `job.complete` was called. After a commit, it only returns that step. */

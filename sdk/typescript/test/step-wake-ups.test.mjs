@@ -22,7 +22,7 @@ test('a busy job gets a signal at once, and does not poll for it', async () => {
   const received = await startBusy(world, ['a', 'b'])
   const writeCount = world.count('step')
   await world.advance(25_500)
-  assert.deepEqual([world.count('step'), world.count('watch')], [writeCount, 3])
+  assert.deepEqual([world.count('step'), world.count('step_wait')], [writeCount, 3])
   for (const name of ['b', 'a']) {
     world.server.signal(name)
     await world.advance(0)
@@ -30,7 +30,7 @@ test('a busy job gets a signal at once, and does not poll for it', async () => {
   }
 })
 
-test('a step that starts after a wait is stored has that wait watched', async () => {
+test('a step that starts after a wait is stored has a step wait sent for it', async () => {
   const world = new MemoryJob()
   world.start(async (job) => {
     const waiting = job.receiveSignal('go')
@@ -54,7 +54,7 @@ test('30 calls in sequence beside a running step take only the time of their chi
   assert.equal(results.length, 30)
 })
 
-test('a new wait joins the watch', async () => {
+test('a new wait joins the step wait', async () => {
   const world = new MemoryJob()
   world.start(async (job) => {
     void job.step('busy', never)
@@ -63,26 +63,26 @@ test('a new wait joins the watch', async () => {
     await job.receiveSignal('late')
   })
   await world.advance(100)
-  const watches = world.requests.filter(({ route }) => route === 'watch')
+  const stepWaits = world.requests.filter(({ route }) => route === 'step_wait')
   assert.deepEqual(
-    watches.map(({ body }) => body.steps.map(({ name }) => name).join()),
+    stepWaits.map(({ body }) => body.steps.map(({ name }) => name).join()),
     ['early', 'early,late']
   )
 })
 
-test('a job that is suspended at once sends no watch', async () => {
+test('a job that is suspended at once sends no step wait', async () => {
   const world = new MemoryJob()
   world.before = (route) => route === 'call' && world.pause(10)
   world.start((job) => Promise.all([job.receiveSignal('go'), job.call('slow', child('slow', 500))]))
   await world.advance(10)
-  assert.deepEqual([world.server.state, world.count('watch')], ['suspended', 0])
+  assert.deepEqual([world.server.state, world.count('step_wait')], ['suspended', 0])
 })
 
 test('the waits beyond the first 100 are polled', async () => {
   const world = new MemoryJob()
   const names = Array.from({ length: 101 }, (_, index) => `wait-${index}`)
   const received = await startBusy(world, names)
-  assert.equal(world.requests.findLast(({ route }) => route === 'watch').body.steps.length, 100)
+  assert.equal(world.requests.findLast(({ route }) => route === 'step_wait').body.steps.length, 100)
   world.server.signal('wait-100')
   await world.advance(1000)
   assert.deepEqual(received, ['wait-100'])
@@ -95,26 +95,26 @@ const USELESS = {
   'is unknown to the server': [refusing('unknown_field', 'wait'), 1]
 }
 
-for (const [fault, [untilDue, watchCount]] of Object.entries(USELESS)) {
-  test(`a job polls once a second if its watch ${fault}`, async () => {
+for (const [fault, [untilDue, stepWaitCount]] of Object.entries(USELESS)) {
+  test(`a job polls once a second if its step wait ${fault}`, async () => {
     const world = new MemoryJob()
     world.untilDue = untilDue
     const received = await startBusy(world, ['go'])
     const writeCount = world.count('step')
     await world.advance(3500)
-    assert.deepEqual([world.count('step') - writeCount, world.count('watch')], [3, watchCount])
+    assert.deepEqual([world.count('step') - writeCount, world.count('step_wait')], [3, stepWaitCount])
     world.server.signal('go')
     await world.advance(500)
     assert.deepEqual(received, ['go'])
   })
 }
 
-test('a watch that gets no response is cancelled when the job is settled', async () => {
+test('a step wait that gets no response is cancelled when the job is settled', async () => {
   const world = new MemoryJob()
   world.untilDue = never
   world.start((job) => job.race([job.receiveSignal('go'), job.step('wins', () => world.pause(100))]))
   await world.advance(50)
-  const { signal } = world.requests.find(({ route }) => route === 'watch')
+  const { signal } = world.requests.find(({ route }) => route === 'step_wait')
   assert.equal(signal.aborted, false)
   await world.advance(50)
   assert.deepEqual([world.server.state, signal.aborted], ['completed', true])
