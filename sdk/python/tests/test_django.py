@@ -344,6 +344,24 @@ def test_a_job_whose_output_was_not_stored_has_no_return_value(run, server):
     run(script, url=server.url)
 
 
+def test_an_import_that_fails_after_registering_a_closure_repeats_its_error(run):
+    source = (
+        "from millpond.django import get_backend\n"
+        "get_backend().app.task(name=__name__, queue='own')(lambda: 1)\n"
+        "1 / 0\n"
+    )
+    Path("broken.py").write_text(source)
+    script = f"""
+        for _ in range(2):
+            pytest.raises(ZeroDivisionError, backend.import_tasks)
+        open("shop/tasks.py", "w").write({source!r})
+        del sys.modules["shop.tasks"]
+        for _ in range(2):
+            pytest.raises(ZeroDivisionError, backend.import_tasks)
+    """
+    run(script, data_dir="data", imports=["broken"])
+
+
 def test_a_payload_imports_nothing(run):
     Path("stranger.py").write_text("open('imported', 'w')")
     script = """

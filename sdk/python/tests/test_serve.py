@@ -111,24 +111,68 @@ def test_an_import_that_fails_or_exits_is_a_500_for_every_call(app, serve, tmp_p
     assert [function.call(), function.call("declare")] == [(500, "the application raised SystemExit: see its log")] * 2
 
 
-def test_a_module_that_fails_after_registering_closures_repeats_its_error(app, serve, tmp_path, monkeypatch, request):
+@pytest.fixture
+def flaky_shop(app, tmp_path, monkeypatch):
+    """Returns a function that writes the modules of an autodiscovered package. `flake()` raises twice."""
     package = tmp_path / "flaky_shop"
     package.mkdir()
-    (package / "__init__.py").write_text("divisors = [1, 0, 0]")
-    (package / "tasks.py").write_text(
-        "from flaky_shop import app, divisors\n"
-        "app.task(name='plain')(lambda: 1)\n"
-        "app.task(name='portable', portable=True)(lambda _: 2)\n"
-        "1 / divisors.pop()\n"
+    (package / "__init__.py").write_text(
+        "divisors = [0, 0]\n"
+        "def flake(): 1 / (divisors.pop() if divisors else 1)\n"
+        "def make(name): app.task(name=name)(lambda: name)\n"
     )
     monkeypatch.syspath_prepend(tmp_path)
     importlib.import_module("flaky_shop").app = app
-    request.addfinalizer(lambda: [sys.modules.pop(name, None) for name in ("flaky_shop", "flaky_shop.tasks")])
     app.autodiscover("flaky_shop")
+
+    def write(**modules):
+        for name, source in modules.items():
+            path = package / f"{name.replace('_', '/')}.py"
+            path.parent.mkdir(exist_ok=True)
+            path.write_text(f"from flaky_shop import app, flake, make\n{source}")
+        importlib.invalidate_caches()
+
+    yield write
+    for name in [name for name in sys.modules if name.startswith("flaky_shop")]:
+        del sys.modules[name]
+
+
+FLAKED = (500, "the application raised ZeroDivisionError: see its log")
+
+
+def test_a_module_that_fails_after_registering_closures_repeats_its_error(app, serve, flaky_shop):
+    flaky_shop(
+        tasks="import functools\n"
+        "app.task(name='plain')(lambda: 1)\n"
+        "app.task(name='portable', portable=True)(lambda _: 2)\n"
+        "make('from_factory')\n"
+        "app.handler('handled')(functools.partial(print, 'job'))\n"
+        "flake()\n"
+    )
     function = serve(app)
-    assert [function.call(), function.call()] == [(500, "the application raised ZeroDivisionError: see its log")] * 2
-    assert [each["queue"] for each in function.call().json["queues"]] == ["default", "portable"]
-    pytest.raises(MillpondError, app.task(name="plain"), lambda: 3).match("no other task")
+    assert function.call() == FLAKED
+    pytest.raises(MillpondError, sys.modules["flaky_shop"].make, "from_factory").match("no other task")
+    assert function.call() == FLAKED
+    assert [each["queue"] for each in function.call().json["queues"]] == ["default", "handled", "portable"]
+    pytest.raises(MillpondError, sys.modules["flaky_shop"].make, "from_factory").match("no other task")
+
+
+@pytest.mark.parametrize(
+    "modules",
+    [
+        {"tasks": "make('a'); flake(); make('a')"},
+        {"tasks_first": "make('a')", "tasks_second": "flake(); make('a')"},
+        {"tasks_first": "make('a'); flake()", "tasks_second": "make('a')"},
+        {"nested": "make('a')", "tasks": "flake(); import flaky_shop.nested; make('a')"},
+        {"nested": "make('a')", "tasks": "import flaky_shop.nested; flake(); app.task(name='a')(lambda: 1)"},
+    ],
+)
+def test_a_duplicate_name_is_refused_by_every_import_after_a_failed_one(app, flaky_shop, modules):
+    flaky_shop(**modules)
+    for _ in range(2):
+        pytest.raises(ZeroDivisionError, app._registry.import_all_tasks)
+    for _ in range(2):
+        pytest.raises(MillpondError, app._registry.import_all_tasks).match("name is 'a', .* no other task")
 
 
 def test_a_second_serve_waits_for_the_imports_of_the_first(app, serve, gate, monkeypatch):

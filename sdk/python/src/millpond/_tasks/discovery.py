@@ -1,12 +1,12 @@
 """Finds an application's `tasks` modules, and imports no other module for that."""
 
-import importlib
 import importlib.util
 import os
 import sys
 from collections.abc import Iterator, Sequence
 
 from .._errors import invalid_field
+from .imports import import_task_module
 
 
 def import_task_modules(packages: Sequence[str]) -> None:
@@ -17,7 +17,7 @@ def import_task_modules(packages: Sequence[str]) -> None:
         if not (modules := list(_task_modules(package))):
             raise invalid_field("autodiscover", package, "a package with a module or package named tasks")
         for module in modules:
-            importlib.import_module(module)
+            import_task_module(module)
 
 
 def _task_modules(package: str) -> Iterator[str]:
@@ -49,4 +49,4 @@ def _import_from_django_apps() -> None:
     for app in apps.get_app_configs():
         if app.module and module_has_submodule(app.module, "tasks"):
             for module in (f"{app.name}.tasks", *_task_modules(f"{app.name}.tasks")):
-                importlib.import_module(module)
+                import_task_module(module)

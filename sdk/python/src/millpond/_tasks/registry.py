@@ -3,12 +3,10 @@
 import functools
 import inspect
 import itertools
-import sys
 import weakref
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, field
-from types import ModuleType
 from typing import Any, NamedTuple
 
 from .._client import Client
@@ -24,6 +22,7 @@ from .._task import Task, default_name
 from .._task_rules import BATCH_RULES, DEFAULT_RULES, TaskQueueSettings, TaskRules
 from .discovery import import_task_modules
 from .failure_tasks import warn_of_failure_tasks, warn_of_portable_failure_tasks
+from .imports import Registration, is_leftover, note_added, note_duplicate
 from .plan import Plan
 
 registries: "weakref.WeakValueDictionary[int, Registry]" = weakref.WeakValueDictionary()
@@ -57,6 +56,7 @@ class Runner(NamedTuple):
 @dataclass
 class Registry:
     client: Client
+    number: int = field(default_factory=_numbers.__next__, init=False)
     tasks: dict[str, Task[..., Any, Any]] = field(default_factory=dict)
     handlers: dict[str, Callable[[Any], object]] = field(default_factory=dict)
     async_handlers: set[str] = field(default_factory=set)
@@ -69,8 +69,6 @@ class Registry:
     """The arguments of each `autodiscover` call that has not been carried out."""
     failed_imports: list[tuple[str, ...]] = field(default_factory=list)
     """The same for each that has failed."""
-    origins: dict[tuple[str, str], ModuleType | None] = field(default_factory=dict)
-    """By kind and name, the module that defines a task, or the function of a queue."""
     fetch_options: dict[str, Wire] = field(default_factory=dict)
     schedules: dict[tuple[str, str], Wire] = field(default_factory=dict)
     """The body of each `:schedule` request, by queue and key."""
@@ -85,7 +83,7 @@ class Registry:
     """Returns the versions of the workflows that a handler runs, such as Django's, by name."""
 
     def __post_init__(self) -> None:
-        registries[next(_numbers)] = self
+        registries[self.number] = self
 
     @property
     def queues(self) -> list[str]:
@@ -139,25 +137,17 @@ class Registry:
             raise invalid_field("queue", task.queue, "a queue without a handler or a portable task")
         if task._options.get("on_failure_task") == task.name:
             raise invalid_field("on_failure", task.name, "another task")
-        # A module registers its tasks twice if it is reloaded, or is both run as a script and imported.
-        if (other := self.tasks.get(task.name)) and not self._may_replace(
-            "task", task.name, other.function, task.function
-        ):
+        registration = Registration(self.number, "task", task.name)
+        if (other := self.tasks.get(task.name)) and not _may_replace(registration, other.function, task.function):
             raise invalid_field("name", task.name, "a name that no other task has")
         task._rules.require_policy(self.client.queue_options.get(task.queue, {}) | task._queue_settings)
         self._share_settings(task)
         self.tasks[task.name] = task
-        self.origins["task", task.name] = _module_of(task.function)
+        note_added(registration)
         self.senders[task.name] = task
         self.client.task_options.setdefault(task.queue, {})[task.name] = (
             declarable(task._options) | task._rules.cost.declared
         )
-
-    def _may_replace(self, kind: str, name: str, old: object, new: object) -> bool:
-        """Python forgets a module whose import has failed, and the next import registers its closures again."""
-        origin = self.origins.get((kind, name))
-        is_forgotten = origin is not None and sys.modules.get(origin.__name__) is not origin
-        return is_forgotten or _is_same_definition(old, new)
 
     def _share_settings(self, task: Task[..., Any, Any]) -> None:
         """These apply to the whole queue, so one task must not impose them on another."""
@@ -188,16 +178,15 @@ class Registry:
 
     def add_queue_task(self, task: QueueTask[..., Any, Any]) -> None:
         other = self.queue_tasks.get(task.name)
-        if task.name in self.queues and not (
-            other and self._may_replace("queue", task.name, other.function, task.function)
-        ):
+        registration = Registration(self.number, "queue", task.name)
+        if task.name in self.queues and not (other and _may_replace(registration, other.function, task.function)):
             raise invalid_field("name", task.name, "the name of a queue without another task or a handler")
         options = self.client.queue_options.get(task.name, {}) | task._declared
         task._rules.cost.require_limit(options, self.client.limits, "pass limit= too")
         task._rules.require_breaker(options, "pass circuit_breaker= too")
         task._rules.require_policy(options)
         self.queue_tasks[task.name] = task
-        self.origins["queue", task.name] = _module_of(task.function)
+        note_added(registration)
         if task._batch_size:
             self.batch_sizes[task.name] = task._batch_size
         self.senders[f"queue task {task.name}"] = task
@@ -216,10 +205,11 @@ class Registry:
             self.client.queue_task_options[stub.name] = stub._declared
 
     def add_handler(self, queue: str, handler: Callable[[Any], object]) -> None:
-        if queue in self.queues and not self._may_replace("handler", queue, self.handlers.get(queue), handler):
+        registration = Registration(self.number, "handler", queue)
+        if queue in self.queues and not _may_replace(registration, self.handlers.get(queue), handler):
             raise invalid_field("queue", queue, "a queue without tasks or another handler")
         self.handlers[queue] = handler
-        self.origins["handler", queue] = _module_of(handler)
+        note_added(registration)
         if inspect.iscoroutinefunction(handler):
             self.async_handlers.add(queue)
 
@@ -378,8 +368,14 @@ def _start(task: Task[..., Any, Any], args: list[Any], kwargs: dict[str, Any]) -
     return task.function(*args, **kwargs)
 
 
-def _module_of(function: object) -> ModuleType | None:
-    return sys.modules.get(getattr(function, "__module__", ""))
+def _may_replace(registration: Registration, old: object, new: object) -> bool:
+    """A module registers its tasks twice if it is reloaded, is both run as a script and imported, or has failed."""
+    # The leftovers include those of nested imports that have succeeded.
+    is_same_module = getattr(old, "__module__", None) == getattr(new, "__module__", None)
+    if _is_same_definition(old, new) or (is_leftover(registration) and is_same_module):
+        return True
+    note_duplicate(registration)
+    return False
 
 
 def _is_same_definition(first: Any, second: Any) -> bool:

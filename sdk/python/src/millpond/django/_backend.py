@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import importlib
 import inspect
 import os
 import threading
@@ -38,6 +37,7 @@ from .._queue_setup import QUEUE_DEFAULTS
 from .._records import Job, Wire
 from .._send import PreparedJob, Sender
 from .._stores.steps import InlineSteps
+from .._tasks.imports import import_task_module, tracked_import
 from .._warnings import warn_once
 from .._wire.names import check_id, new_id
 from .._wire.stored_error import stored_error
@@ -207,9 +207,10 @@ class MillpondBackend(BaseTaskBackend):
 
     def import_tasks(self) -> None:
         """Imports the `tasks` module of each app, the modules in `imports`, and those that the URLconf uses."""
-        autodiscover_modules("tasks")
+        with tracked_import("the tasks of Django's apps"):
+            autodiscover_modules("tasks")
         for module in filter(None, [*self.options.get("imports", []), getattr(settings, "ROOT_URLCONF", None)]):
-            importlib.import_module(module)
+            import_task_module(module)
 
     def _names_a_store(self) -> bool:
         return any(self.options.get(name) is not None for name in ("url", "data_dir", "database"))
