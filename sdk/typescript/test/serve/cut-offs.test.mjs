@@ -224,22 +224,40 @@ test('the wait for a write does not count if its repetition finds the step store
   assert.deepEqual(await outcomeOf(handle), RELEASED)
 })
 
-test('a step counts as progress although the first response to its write is lost', async (t) => {
-  const proxy = await startProxy(t, fixture.server.url)
-  const { app, handler, hang, untilHung } = newFunction(t, {}, proxy.url)
-  const task = app.workflow('found-progress', RETRIED, async (_, job) => {
-    await job.step('stored', () => void skip(maxMs * 0.4))
-    await job.step('cut-off', hang)
+/** The verb that creates each kind of step, and a use of it that ends by itself. */
+const CREATIONS = {
+  step: ['step', (job) => job.step('stored', () => {})],
+  sleep: ['step', (job) => job.sleepFor('stored', 0)],
+  wait: ['step', (job) => job.receiveSignal('sent')],
+  call: ['call', (job, child) => job.call('stored', child.prepare(), { timeoutMs: 1 }).catch(() => {})]
+}
+
+for (const [kind, [verb, create]] of Object.entries(CREATIONS)) {
+  test(`a ${kind} counts as progress although the first response to its write is lost`, async (t) => {
+    const proxy = await startProxy(t, fixture.server.url)
+    const { app, handler, hang, untilHung } = newFunction(t, {}, proxy.url)
+    const child = app.task('child-elsewhere')
+    const created = gate()
+    const task = app.workflow(`found-${kind}`, RETRIED, async (_, job) => {
+      // A running step keeps the job from being suspended.
+      const running = job.step('cut-off', hang)
+      await untilHung()
+      skip(maxMs * 0.4)
+      await create(job, child)
+      created.open()
+      await running
+    })
+    const handle = await task.enqueue()
+    await handle.sendSignal('sent')
+    let writeCount = 0
+    proxy.drop = ({ verbs }) => verbs.includes(verb) && ++writeCount === 1
+    const responding = call(handler)
+    await created
+    skip(maxMs * 0.6)
+    await responding
+    assert.deepEqual(await outcomeOf(handle), RELEASED)
   })
-  const handle = await task.enqueue()
-  let writeCount = 0
-  proxy.drop = ({ verbs }) => verbs.includes('step') && ++writeCount === 1
-  const responding = call(handler)
-  await untilHung()
-  skip(maxMs * 0.6)
-  await responding
-  assert.deepEqual(await outcomeOf(handle), RELEASED)
-})
+}
 
 test('a job that has waited for a slot is released', async (t) => {
   const { app, handler, hang, untilHung } = newFunction(t, { concurrency: 1 })

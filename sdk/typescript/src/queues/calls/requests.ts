@@ -155,7 +155,9 @@ export class CallRequests implements ChildStore {
     }
     this.#journal.stopwatch.beginWrite()
     try {
-      return this.#journal.stepOf(await this.#lease.persist(() => withTaskQueues(page, request)))
+      const response = await this.#lease.persist(() => withTaskQueues(page, request))
+      // Every page starts after the children that this run knows to be stored.
+      return this.#journal.stepOf(response, { isNew: true })
     } catch (error) {
       if (canSplit && isTooLarge(error)) return undefined
       if (body.started_after === undefined || !isUnknownField(error, 'startedAfter')) throw error

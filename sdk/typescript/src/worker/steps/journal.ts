@@ -284,19 +284,21 @@ export class LeaseJournal implements Journal {
     const response = await this.persist(() => this.#session.steps.store(this.#lease.queue, body))
     const { outcome, retry_limit } = response
     if (retry_limit !== undefined) this.job.retryLimit = retry_limit
-    const step = this.stepOf(response)
-    // Only a step that has just run is written without a number, so an earlier try of this request has stored it.
-    if (outcome === 'found' && fields.kind === 'run' && fields.number === undefined) this.stopwatch.restart()
+    // A write that reads or updates a stored step has its number.
+    const step = this.stepOf(response, { isNew: fields.number === undefined })
     if (step && outcome === 'stored' && resultJson !== undefined) step.result = JSON.parse(resultJson)
     return step
   }
 
-  /** Returns the step of a response, or throws if the server has not stored it. */
-  stepOf({ outcome, step, error }: JobStepResult): StoredStep {
+  /**
+   * Returns the step of a response, or throws if the server has not stored it. The server finds a write that `isNew` in
+   * this run if the response to its first try was lost, so that is progress too.
+   */
+  stepOf({ outcome, step, error }: JobStepResult, { isNew }: { isNew: boolean }): StoredStep {
     if (outcome === 'refused') throw new TerminalError(error)
     if (outcome === 'stale') this.#lose()
     // A stored input has no `step`, and is no progress.
-    if (outcome === 'stored' && step) this.stopwatch.restart()
+    if (step && (isNew || outcome === 'stored')) this.stopwatch.restart()
     checkDecoded(step)
     return fromWire(step)
   }
