@@ -13,6 +13,8 @@ import { eventually } from '../support/wait.mjs'
 
 /** The polls with room that stay open, and the one that merges the rest. */
 const OPEN_POLLS_MAX = 257
+/** The waits that begin one by one and end last, so that few more cause a merge. */
+const LASTING_WAITS = 250
 
 /** Starts a mock whose jobs end by `end(id, job)`. `open` has the polls that wait. */
 async function startJobs(t) {
@@ -48,6 +50,16 @@ async function startJobs(t) {
   return { queue: app.jobQueue('q'), requests, open, polled, ended, end }
 }
 
+async function startLastingWaits(queue, run) {
+  const waits = []
+  for (let number = 0; number < LASTING_WAITS; number++) {
+    const id = `${run}-lasting-${number}`
+    waits.push({ id, outcome: queue.result(id).catch((error) => error) })
+    await setImmediate()
+  }
+  return waits
+}
+
 const ENDS = {
   completed: (id) => [{ state: 'completed', output: { job_id: id } }, { job_id: id }],
   null: () => [{ state: 'completed', null_output: true }, null],
@@ -68,6 +80,7 @@ const action = fc.record({
 test('each wait gets the outcome of its own job from few polls, in any order of events', async (t) => {
   const { queue, open, polled, ended, end } = await startJobs(t)
   let runs = 0
+  let mergingRuns = 0
   const property = fc.asyncProperty(fc.array(action, { maxLength: 150, size: 'max' }), async (actions) => {
     const run = ++runs
     const waits = []
@@ -77,6 +90,8 @@ test('each wait gets the outcome of its own job from few polls, in any order of 
       if (!expected.has(id)) expected.set(id, outcome)
       end(id, job)
     }
+    const lasting = await startLastingWaits(queue, run)
+    let tick = 0
     for (const { type, target, end: kind, yields } of actions) {
       const id = `${run}-${target}`
       if (type === 'end') finish(id, kind)
@@ -85,6 +100,7 @@ test('each wait gets the outcome of its own job from few polls, in any order of 
         const controller = new AbortController()
         const wait = {
           id,
+          tick,
           outcome: queue.result(id, { signal: controller.signal }).catch((error) => error.code ?? error)
         }
         wait.abort = () => {
@@ -93,15 +109,20 @@ test('each wait gets the outcome of its own job from few polls, in any order of 
         }
         waits.push(wait)
       }
-      if (yields) await setImmediate()
+      if (!yields) continue
+      await setImmediate()
+      tick += 1
     }
-    const waiting = waits.filter(({ id, abortedAt }) => !abortedAt && !ended.has(id))
+    const unended = waits.filter(({ id, abortedAt }) => !abortedAt && !ended.has(id))
+    // The waits of each tick begin in a poll of their own.
+    if (LASTING_WAITS + new Set(unended.map(({ tick }) => tick)).size > OPEN_POLLS_MAX) mergingRuns += 1
+    const waiting = [...unended, ...lasting]
     await eventually('few polls cover every wait', () => {
       const ids = polled()
-      return open.size <= waiting.length && waiting.every(({ id }) => ids.includes(id))
+      return open.size <= OPEN_POLLS_MAX && waiting.every(({ id }) => ids.includes(id))
     })
     for (const { id } of waiting) finish(id, 'completed')
-    for (const { id, outcome, abortedAt } of waits) {
+    for (const { id, outcome, abortedAt } of [...waits, ...lasting]) {
       const actual = await outcome
       if (abortedAt === 'before its end') assert.equal(actual, 'aborted')
       else if (!abortedAt || actual !== 'aborted') assert.deepEqual(actual, expected.get(id))
@@ -109,6 +130,7 @@ test('each wait gets the outcome of its own job from few polls, in any order of 
     await eventually('no poll is left', () => open.size === 0)
   })
   await fc.assert(property, { numRuns: 25 })
+  assert.ok(mergingRuns > 0)
 })
 
 test('waits that begin one by one are merged, and those of one tick share full polls', async (t) => {
