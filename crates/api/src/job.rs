@@ -419,11 +419,20 @@ const CALL: Shape = Object(&[&[
     required("queue", QueueId, "The job queue."),
     required(
         "verb",
-        Word(&["send", "fetch", "complete", "fail", "release", "touch", "report", "step"]),
-        "The operation on that queue.",
+        Word(&["send", "fetch", "complete", "fail", "release", "touch", "report", "step", "call", "steps"]),
+        "The operation on that queue, or with `call` and `steps` on one of its jobs.",
     ),
-    required("body", Shape::Body, "The operation's request body. A fetch cannot have `wait`."),
+    optional("job", Uuid, "The job of `call` and `steps`."),
+    required(
+        "body",
+        Shape::Body,
+        "The operation's request body, or the query parameters of `steps`. A fetch cannot have `wait`.",
+    ),
 ]]);
+
+/// The body of `steps` in `jobs:combine`.
+pub const COMBINED_STEPS: Shape =
+    Object(&[&[optional("known", Text(1, 64), "The `known` of an earlier response.")]]);
 
 /// `jobs:combine`.
 pub const COMBINE: Shape = Object(&[&[required("calls", List(&CALL, 1, 100), "The calls.")]]);

@@ -1,5 +1,6 @@
 //! Keys, TLS and environments from the command line.
 
+use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
 
@@ -268,6 +269,40 @@ fn the_limits_per_client_apply_over_tcp() {
     );
     drop(first);
     eventually("a connection is accepted", || server.get("/healthz").0 == 200);
+}
+
+#[test]
+fn a_client_that_is_short_of_connections_gets_no_long_poll() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut command = serve(directory.path());
+    let server =
+        Server::start_by(command.env_remove("MILLPOND_ADMIN_KEY").args(["--max-client-connections", "100"]));
+    server.run(&["job-queue", "create", "mail"]).done();
+    let id = server.run(&["job", "send", "mail"]).done();
+    let job = server.post("/v1/jobQueues/mail:fetch", &json!({})).1["jobs"][0].take();
+    let (id, lease) = (id.trim(), &job["lease_generation"]);
+    let wait = json!({ "id": id, "lease_generation": lease, "kind": "wait", "name": "approval" });
+    assert_eq!(server.post("/v1/jobQueues/mail:step", &json!({ "steps": [wait] })).0, 200);
+
+    let _idle: Vec<_> = (0..75).map(|_| server.connect()).collect();
+    let read = json!({ "id": id, "lease_generation": lease, "name": "approval", "number": 0 });
+    let waits = [
+        ("POST /v1/jobQueues/mail:step".to_owned(), json!({ "steps": [read], "wait": "20s" }).to_string()),
+        (
+            "POST /v1/jobs:follow".to_owned(),
+            json!({ "jobs": [{ "queue": "mail", "id": id }], "only_results": true, "wait": "20s" })
+                .to_string(),
+        ),
+        (format!("GET /v1/jobQueues/mail/jobs/{id}?wait=20s"), String::new()),
+    ];
+    for (line, body) in waits {
+        let mut connection = server.connect();
+        let head =
+            format!("host: localhost\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
+        write!(connection, "{line} HTTP/1.1\r\n{head}\r\n\r\n{body}").expect("it is sent");
+        let response = std::io::read_to_string(connection).expect("the server closes the connection");
+        assert!(response.starts_with("HTTP/1.1 200") && response.contains("connection: close"), "{response}");
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::body::Bytes;
+use axum::http::Uri;
 use millpond_runtime::UNRESERVED_BYTES_MAX;
 
 use crate::error::ApiError;
@@ -13,7 +14,7 @@ const SERVER_KIB: usize = 64 << 10;
 const ENVIRONMENT_KIB: usize = 32 << 10;
 const WAIT_MAX: Duration = Duration::from_secs(10);
 const FETCHED_JOBS_MAX: usize = 10_000;
-/// The most that a fetch or a step, or any other call, can return without a reservation of its own.
+/// The most that a call with values, or any other, can return without a reservation of its own.
 const FETCH_KIB: usize = (UNRESERVED_BYTES_MAX >> 10) as usize;
 const CALL_KIB: usize = (SMALL_BYTES >> 10) as usize;
 
@@ -49,10 +50,7 @@ impl Default for Results {
 
 impl Results {
     pub(crate) async fn reserve(&self, environment: &str, calls: &[Call]) -> Result<Share, ApiError> {
-        let kib = calls
-            .iter()
-            .map(|call| if call.is(":fetch") || call.is(":step") { FETCH_KIB } else { CALL_KIB })
-            .sum();
+        let kib = calls.iter().map(|call| if call.returns_values() { FETCH_KIB } else { CALL_KIB }).sum();
         self.0.reserve(environment, kib).await.map_err(|limit| {
             ApiError::overloaded("too many bytes are reserved for combined calls".to_owned(), limit)
         })
@@ -62,13 +60,24 @@ impl Results {
 pub(crate) struct Call {
     /// Its short path. The environment is that of the combined request.
     pub(crate) path: String,
-    pub(crate) body: Bytes,
+    pub(crate) input: Input,
     /// The first call counts towards the key's rate limit as the request itself.
     pub(crate) is_first: bool,
+}
+
+pub(crate) enum Input {
+    /// The body of a `POST`.
+    Body(Bytes),
+    /// The query of a `GET`.
+    Query(Uri),
 }
 
 impl Call {
     fn is(&self, verb: &str) -> bool {
         self.path.ends_with(verb)
+    }
+
+    fn returns_values(&self) -> bool {
+        [":fetch", ":step", ":call", "/steps"].iter().any(|verb| self.is(verb))
     }
 }

@@ -50,8 +50,56 @@ type OpenByClient = Arc<Mutex<HashMap<Client, usize>>>;
 #[derive(Debug)]
 pub(crate) struct Admitted {
     observer: Arc<Observer>,
-    counted: Option<(Client, OpenByClient)>,
+    pub(super) counted: Option<Counted>,
     _place: OwnedSemaphorePermit,
+}
+
+/// A connection's part in the limit of its client.
+#[derive(Clone, Debug)]
+pub(super) struct Counted {
+    client: Client,
+    by_client: OpenByClient,
+    most: usize,
+}
+
+impl Counted {
+    /// Returns whether over three quarters of the client's allowed connections are open.
+    fn is_crowded(&self) -> bool {
+        let by_client = self.by_client.lock().unwrap_or_else(PoisonError::into_inner);
+        by_client.get(&self.client).is_some_and(|open| *open > self.most - self.most / 4)
+    }
+}
+
+tokio::task_local! {
+    /// That of the TCP connection which the running task serves, if clients have a limit.
+    pub(super) static COUNTED: Option<Counted>;
+}
+
+/// Whether a request may wait for news. Each wait holds a connection, so callers must poll rather than lock out workers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LongPoll {
+    Allowed,
+    Declined,
+}
+
+impl LongPoll {
+    /// Declines a wait while the server, or the running task's client, is short of connections.
+    pub(crate) fn decide(observer: &Observer, wants_wait: bool) -> Self {
+        let is_client_crowded = || COUNTED.try_with(|own| own.as_ref().is_some_and(Counted::is_crowded));
+        if wants_wait && (observer.http.is_crowded() || is_client_crowded() == Ok(true)) {
+            Self::Declined
+        } else {
+            Self::Allowed
+        }
+    }
+
+    /// Frees the connection of a declined wait, which the client would otherwise keep for its next one.
+    pub(crate) fn finish(self, mut response: Response<Body>) -> Response<Body> {
+        if self == Self::Declined {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    }
 }
 
 /// An excess connection that will get an error response.
@@ -91,7 +139,7 @@ impl Connections {
                 ));
             }
             *open += 1;
-            counted = Some((client, Arc::clone(&self.by_client)));
+            counted = Some(Counted { client, by_client: Arc::clone(&self.by_client), most });
         }
         self.observer.http.connection_began();
         Ok(Admitted { observer: Arc::clone(&self.observer), counted, _place: place })
@@ -109,7 +157,7 @@ impl Connections {
 impl Drop for Admitted {
     fn drop(&mut self) {
         self.observer.http.connection_ended();
-        let Some((client, by_client)) = &self.counted else { return };
+        let Some(Counted { client, by_client, .. }) = &self.counted else { return };
         let mut by_client = by_client.lock().unwrap_or_else(PoisonError::into_inner);
         if let Entry::Occupied(mut open) = by_client.entry(*client) {
             *open.get_mut() -= 1;

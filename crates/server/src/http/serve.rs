@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use crate::http::client::{CLIENT, Client};
 use crate::http::connection::serve_connection;
-use crate::http::connections::Connections;
+use crate::http::connections::{COUNTED, Connections};
 use crate::http::tls::Tls;
 use crate::shutdown::Shutdown;
 
@@ -158,7 +158,8 @@ fn take(
                 tracing::debug!(%error, "cannot set TCP_NODELAY");
             }
             let (app, mut watch) = (app.clone(), shutdown.watch());
-            tokio::spawn(CLIENT.scope(client, async move {
+            let counted = admitted.counted.clone();
+            let served = async move {
                 match tls {
                     None => serve_connection(stream, app, watch).await,
                     // Boxed, so that plain connections do not carry the TLS state.
@@ -176,7 +177,8 @@ fn take(
                     }
                 }
                 drop((admitted, alive));
-            }));
+            };
+            tokio::spawn(CLIENT.scope(client, COUNTED.scope(counted, served)));
         }
         Err(Some(refusal)) => {
             tokio::spawn(async move {

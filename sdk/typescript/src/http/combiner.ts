@@ -8,6 +8,7 @@ import { AsyncResource } from 'node:async_hooks'
 import { globalTimersAreFake, now } from '../base/clock.js'
 import { MillpondError } from '../base/errors.js'
 import { CALLS_PER_REQUEST } from '../wire/request-limits.js'
+import type { Route } from './http-connection.js'
 import { decode, decodeCombined } from './response.js'
 import { PROBE_INTERVAL_MS, TRY_TIMEOUT_MS } from './retry.js'
 import type { RoundingCheck } from './rounding.js'
@@ -15,11 +16,12 @@ import type { Server } from './server.js'
 import type { Request, Transport } from './transport.js'
 
 const COMBINABLE = /^\/jobQueues\/([^/]+):(send|fetch|complete|fail|release|touch|report|step)$/
+const COMBINABLE_ON_JOB = /^\/jobQueues\/([^/]+)\/jobs\/([^/:]+)(?::(call)|\/(steps))$/
 /** Larger bodies gain little from sharing, and would use up the timeouts of other calls on a slow link. */
 const CALL_LENGTH_MAX = 32 * 1024
 const REQUEST_LENGTH_MAX = 96 * 1024
 const RESULT_LENGTH_MAX = 128 * 1024
-const SEPARATE_PATHS_MAX = 10_000
+const SEPARATE_TARGETS_MAX = 10_000
 /** After this many sends or fetches in a row on one queue, the next does not wait for other calls. */
 const REPEATS_MIN = 8
 /** The fewest calls that are divided between two requests, so that the server parses one while it commits the other. */
@@ -29,6 +31,9 @@ const HALVED_CALLS_MIN = 16
 export interface Target {
   queue: string
   verb: string
+  job?: string
+  /** The parameters of a `GET`. */
+  query?: object
 }
 
 interface Call {
@@ -45,15 +50,18 @@ interface Call {
 }
 
 /** Returns the target of a path below the environment, if `jobs:combine` accepts it. */
-export function combinableTarget(path: string): Target | undefined {
+export function combinableTarget(path: string, query?: object): Target | undefined {
   const match = COMBINABLE.exec(path)
-  return match ? { queue: match[1] as string, verb: match[2] as string } : undefined
+  if (match) return { queue: match[1] as string, verb: match[2] as string }
+  const [, queue, job, posted, listed] = COMBINABLE_ON_JOB.exec(path) ?? []
+  return queue === undefined ? undefined : { queue, verb: (posted ?? listed) as string, job, query }
 }
 
 export class Combiner {
   readonly #transport: Transport
   readonly #path: string
-  /** Until when each path gets requests of its own, after a failure or a large response. */
+  readonly #headers: Route['headers']
+  /** Until when each verb of a queue gets requests of its own, after a failure or a large response. */
   readonly #separateUntil = new Map<string, number>()
   readonly #server: Server
   readonly #rounding: RoundingCheck | undefined
@@ -62,12 +70,12 @@ export class Combiner {
   #lastPath = ''
   #repeats = 0
 
-  /** `prefix` is the path of the environment. */
-  constructor(transport: Transport, server: Server, prefix: string, rounding: RoundingCheck | undefined) {
+  constructor(transport: Transport, server: Server, route: Pick<Route, 'prefix' | 'headers'>, rounding?: RoundingCheck) {
     this.#rounding = rounding
     this.#server = server
     this.#transport = transport
-    this.#path = `${prefix}/jobs:combine`
+    this.#path = `${route.prefix}/jobs:combine`
+    this.#headers = route.headers
   }
 
   /** Tries a call once, and returns the body of its response. */
@@ -76,7 +84,7 @@ export class Combiner {
     this.#lastPath = request.path
     const isLone = this.#repeats >= REPEATS_MIN && overlaps(target) && this.#waiting.length === 0
     // A fake `setImmediate` never fires.
-    if (isLone || !this.#server.supports('combine') || globalTimersAreFake()) return this.#exchange(request, deadline)
+    if (isLone || !this.#accepts(target) || globalTimersAreFake()) return this.#exchange(target, request, deadline)
     return new Promise((resolve, reject) => {
       const scope = new AsyncResource('MillpondCall')
       const call = { target, request, deadline, isTraced, scope, hasExpired: false, resolve, reject }
@@ -95,23 +103,28 @@ export class Combiner {
     }
   }
 
+  #accepts({ job }: Target): boolean {
+    return this.#server.supports('combine') && (job === undefined || this.#server.supports('combine_job'))
+  }
+
   /** Divides calls into requests. */
   #group(calls: Call[]): Call[][] {
     const halves = this.#combinedInFlight === 0 && calls.length >= HALVED_CALLS_MIN
     const callsMax = Math.min(halves ? Math.ceil(calls.length / 2) : calls.length, CALLS_PER_REQUEST)
     const groups: Call[][] = []
-    const open = new Map<number | 'touch', { calls: Call[]; length: number }>()
+    const open = new Map<number | string, { calls: Call[]; length: number }>()
     const counts = new Map<string, number>()
     for (const call of calls) {
       const { path, body = '' } = call.request
-      if (body.length > CALL_LENGTH_MAX || this.#isSeparate(path)) {
+      if (body.length > CALL_LENGTH_MAX || this.#isSeparate(call.target)) {
         groups.push([call])
         continue
       }
       const earlier = counts.get(path) ?? 0
       if (overlaps(call.target)) counts.set(path, earlier + 1)
-      // Heartbeats must not wait for other work.
-      const key = call.target.verb === 'touch' ? 'touch' : earlier
+      // Heartbeats must not wait for other work, nor that for listings, which can be large.
+      const { verb } = call.target
+      const key = verb === 'touch' || verb === 'steps' ? verb : earlier
       let group = open.get(key)
       if (!group || group.calls.length === callsMax || group.length + body.length > REQUEST_LENGTH_MAX) {
         open.set(key, (group = { calls: [], length: 0 }))
@@ -123,24 +136,24 @@ export class Combiner {
     return groups
   }
 
-  #sendAlone({ scope, request, deadline, resolve, reject }: Call): void {
-    scope.runInAsyncScope(() => this.#exchange(request, deadline)).then(resolve, reject)
+  #sendAlone({ scope, target, request, deadline, resolve, reject }: Call): void {
+    scope.runInAsyncScope(() => this.#exchange(target, request, deadline)).then(resolve, reject)
   }
 
-  async #exchange(request: Request, deadline: number): Promise<unknown> {
+  async #exchange(target: Target, request: Request, deadline: number): Promise<unknown> {
     try {
       const response = await this.#transport.send(request, deadline)
-      if (response.body.length > RESULT_LENGTH_MAX) this.#separate(request, PROBE_INTERVAL_MS)
+      if (response.body.length > RESULT_LENGTH_MAX) this.#separate(target, PROBE_INTERVAL_MS)
       return decode(response, request, this.#rounding)
     } catch (error) {
-      this.#noteFailure(request, error)
+      this.#noteFailure(target, error)
       throw error
     }
   }
 
   async #sendTogether(calls: Call[]): Promise<void> {
     const body = `{"calls":[${calls.map(entryOf).join()}]}`
-    const request = { ...(calls[0] as Call).request, path: this.#path, body }
+    const request: Request = { method: 'POST', path: this.#path, headers: this.#headers, body }
     this.#combinedInFlight += 1
     try {
       const response = await this.#transport.sendShared(request, firstDeadline(calls), (error) =>
@@ -151,12 +164,13 @@ export class Combiner {
         const call = calls[index] as Call
         if (result.error) return this.#fail(call, result.error)
         if (mayBeLarge && JSON.stringify(result.body).length > RESULT_LENGTH_MAX)
-          this.#separate(call.request, PROBE_INTERVAL_MS)
+          this.#separate(call.target, PROBE_INTERVAL_MS)
         call.resolve(result.body)
       })
     } catch (error) {
       const isRefused = isRefusal(error)
       if (isRefused && concernsRoute(error)) this.#server.noteLacking('combine')
+      if (isRefused && concernsJob(error)) this.#server.noteLacking('combine_job')
       for (const call of calls.filter(({ hasExpired }) => !hasExpired)) {
         if (isRefused) this.#sendAlone(call)
         else this.#fail(call, copyOf(error))
@@ -179,25 +193,30 @@ export class Combiner {
   }
 
   #fail(call: Call, error: unknown): void {
-    this.#noteFailure(call.request, error)
+    this.#noteFailure(call.target, error)
     call.reject(error)
   }
 
   /** After a timeout or a server error the retry goes alone, so that one queue cannot keep failing the others. */
-  #noteFailure(request: Request, error: unknown): void {
+  #noteFailure(target: Target, error: unknown): void {
     if (error instanceof MillpondError && (error.effect === 'unknown' || (error.status ?? 0) >= 500))
-      this.#separate(request, TRY_TIMEOUT_MS)
+      this.#separate(target, TRY_TIMEOUT_MS)
   }
 
-  #separate({ path }: Request, durationMs: number): void {
-    if (this.#separateUntil.size >= SEPARATE_PATHS_MAX) this.#separateUntil.clear()
-    this.#separateUntil.set(path, Math.max(this.#separateUntil.get(path) ?? 0, now() + durationMs))
+  #separate(target: Target, durationMs: number): void {
+    const key = keyOf(target)
+    if (this.#separateUntil.size >= SEPARATE_TARGETS_MAX) this.#separateUntil.clear()
+    this.#separateUntil.set(key, Math.max(this.#separateUntil.get(key) ?? 0, now() + durationMs))
   }
 
-  #isSeparate(path: string): boolean {
-    const until = this.#separateUntil.get(path)
+  #isSeparate(target: Target): boolean {
+    const until = this.#separateUntil.size > 0 ? this.#separateUntil.get(keyOf(target)) : undefined
     return until !== undefined && now() < until
   }
+}
+
+function keyOf({ queue, verb }: Target): string {
+  return `${queue}:${verb}`
 }
 
 /** Returns whether two such calls on one queue get separate requests, so that the client and the server work at once. */
@@ -205,8 +224,9 @@ function overlaps({ verb }: Target): boolean {
   return verb === 'send' || verb === 'fetch'
 }
 
-function entryOf({ target: { queue, verb }, request }: Call): string {
-  return `{"queue":${JSON.stringify(decodeURIComponent(queue))},"verb":"${verb}","body":${request.body}}`
+function entryOf({ target: { queue, verb, job, query }, request }: Call): string {
+  const subject = `"queue":${JSON.stringify(decodeURIComponent(queue))}${job ? `,"job":"${job}"` : ''}`
+  return `{${subject},"verb":"${verb}","body":${request.body ?? JSON.stringify(query)}}`
 }
 
 function firstDeadline(calls: Call[]): number {
@@ -223,6 +243,11 @@ function isRefusal(error: unknown): error is MillpondError {
 /** Recognizes an older server and a proxy's rules, as opposed to one call's JSON or a missing environment. */
 function concernsRoute({ code, status }: MillpondError): boolean {
   return code === 'unexpected_response' || (status !== 400 && code !== 'environment_not_found')
+}
+
+/** Recognizes a server that combines only the calls on queues. */
+function concernsJob({ field }: MillpondError): boolean {
+  return /^calls\[\d+\]\.(job|verb)$/.test(field ?? '')
 }
 
 /** A caller changes the `effect` of its error if an earlier try was uncertain. */

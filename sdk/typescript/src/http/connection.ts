@@ -139,8 +139,8 @@ class CombiningConnection extends HttpConnection {
 
   constructor(transport: Exchanger, base: string, options: ConnectOptions, attachment?: Attachment) {
     super(transport, base, options, attachment)
-    if (transport instanceof Transport)
-      this.#combiner = new Combiner(transport, this.server, this.prefix, this.rounding)
+    const route = { prefix: this.prefix, headers: this.jsonHeaders }
+    if (transport instanceof Transport) this.#combiner = new Combiner(transport, this.server, route, this.rounding)
   }
 
   override request<T>(method: Method, path: string, options: RequestOptions = {}): Promise<T> {
@@ -148,7 +148,7 @@ class CombiningConnection extends HttpConnection {
     if (intercepted) return intercepted
     const { signal, query, idempotencyKey, raw, json, body } = options
     const isPlain = method === 'POST' && (json ?? body) && !signal && !query && !raw && idempotencyKey === undefined
-    const target = isPlain ? combinableTarget(path) : undefined
+    const target = isPlain || options.combinable ? combinableTarget(path, query) : undefined
     const combiner = this.#combiner
     if (!target || !combiner) return super.request(method, path, options)
     return this.call(method, this.prefix + path, options, (request, deadline) =>

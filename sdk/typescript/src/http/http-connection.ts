@@ -62,6 +62,8 @@ export interface RequestOptions {
   retry?: boolean
   /** Hides the request from the application's HTTP instrumentation. A worker's requests would fill a trace for ever. */
   untraced?: boolean
+  /** Lets a `GET` share a request, which needs a key that can work jobs. */
+  combinable?: boolean
   /** Resolves with the response body as a `Buffer`, unparsed. */
   raw?: boolean
   /** Whether the path is directly below `/v1`, whatever the environment. */
@@ -126,7 +128,7 @@ export class HttpConnection implements Connection {
   readonly #root: string
   protected readonly prefix: string
   readonly #headers: Record<string, string>
-  readonly #jsonHeaders: Record<string, string>
+  protected readonly jsonHeaders: Record<string, string>
   #closing: Promise<void> | undefined
 
   constructor(transport: Exchanger, base: string, options: ConnectOptions, attachment?: Attachment) {
@@ -144,7 +146,7 @@ export class HttpConnection implements Connection {
     this.prefix = environment === undefined ? this.#root : `${this.#root}/${environment}`
     this.rounding = options.ignoresRounding ? undefined : new RoundingCheck({ onWarning })
     this.#headers = apiKey === undefined ? HEADERS : { ...HEADERS, authorization: `Bearer ${apiKey}` }
-    this.#jsonHeaders = { ...this.#headers, 'content-type': 'application/json' }
+    this.jsonHeaders = { ...this.#headers, 'content-type': 'application/json' }
   }
 
   get peer(): Connection['peer'] {
@@ -152,7 +154,7 @@ export class HttpConnection implements Connection {
   }
 
   route(): Promise<Route> {
-    const own = { prefix: this.prefix, headers: this.#jsonHeaders, onWarning: this.#onWarning }
+    const own = { prefix: this.prefix, headers: this.jsonHeaders, onWarning: this.#onWarning }
     return Promise.resolve({ ...this.#transport.endpoint, ...own })
   }
 
@@ -206,7 +208,7 @@ export class HttpConnection implements Connection {
     const { signal, idempotencyKey } = options
     const idempotent = options.idempotent ?? (method === 'GET' || idempotencyKey !== undefined)
     const body = options.json ?? (options.body === undefined ? undefined : JSON.stringify(options.body))
-    let headers = body === undefined ? this.#headers : this.#jsonHeaders
+    let headers = body === undefined ? this.#headers : this.jsonHeaders
     if (idempotencyKey !== undefined) headers = { ...headers, 'idempotency-key': keyHeader(idempotencyKey) }
     const request: Request = { method, path: path + queryString(options.query), headers, body }
 

@@ -9,6 +9,7 @@ export type Feature =
   | 'watch'
   | 'fetch_number'
   | 'combine'
+  | 'combine_job'
   | 'after'
   | 'declared_options'
   | 'digest'

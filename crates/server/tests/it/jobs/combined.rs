@@ -7,6 +7,7 @@ use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
+use super::calls::{children, with};
 use super::{Jobs, assert_refused, field};
 use crate::access::{ADMIN, Locked};
 use crate::harness::{HOME, Reply};
@@ -38,6 +39,34 @@ async fn each_call_has_its_own_result() {
     assert_eq!(results[1]["body"]["code"], "queue_not_found");
     assert_eq!(json!([2, 3].map(|at| &results[at]["body"]["field"])), json!(["jobs[0].data", "wait"]));
     assert_eq!(jobs.fetch().await, json!([1, 3]));
+}
+
+#[tokio::test]
+async fn a_call_can_start_the_children_of_a_job_or_list_its_steps() {
+    let jobs = Jobs::with(json!({})).await;
+    let job = jobs.started_job().await;
+    let on_job = |verb, body| with(call("q", verb, body), "job", job["id"].clone());
+    jobs.store_step(&job, json!({ "name": "first", "order": 1 })).await;
+    let listed = jobs.journal(&job["id"]).await;
+    let start = json!({ "name": "parts", "total": 2, "jobs": children(2)["jobs"] });
+    let calls = [
+        on_job("steps", json!({})),
+        on_job("call", with(start, "lease_generation", job["lease_generation"].clone())),
+        on_job("steps", json!({ "known": "1.0&page_token=1" })),
+    ];
+    let results = jobs.combine(calls).await.ok()["results"].take();
+    assert_eq!(field(&results, "status"), json!([200, 200, 400]), "{results}");
+    assert_eq!(results[0]["body"], listed);
+    assert_eq!(results[2]["body"]["field"], "known");
+    assert_eq!(jobs.status().await["ready_count"], 2);
+
+    let newer = jobs.combine([on_job("steps", json!({ "known": listed["known"] }))]).await.ok();
+    assert_eq!(field(&newer["results"][0]["body"]["steps"], "name"), json!(["parts"]));
+
+    assert_refused(&jobs.combine([send("q", 1), on_job("fetch", json!({}))]).await, "calls[1].job");
+    assert_refused(&jobs.combine([send("q", 1), call("q", "steps", json!({}))]).await, "calls[1].job");
+    assert_refused(&jobs.combine([on_job("steps", json!({ "page_token": "1" }))]).await, "page_token");
+    assert_eq!(jobs.status().await["ready_count"], 2);
 }
 
 #[tokio::test]

@@ -51,7 +51,8 @@ export class StepChannel {
   async load(queue: string, id: string): Promise<StoredJournal> {
     const key = jobPath(queue, id)
     const known = this.#known.get(key)
-    const list = (token?: string) => listSteps(this.#connection, queue, id, { retry: false, untraced: true }, token)
+    const options = { retry: false, untraced: true, combinable: true }
+    const list = (token?: string) => listSteps(this.#connection, queue, id, options, token)
     const listing = await list(known?.token).catch((error: unknown) => {
       // An older server refuses the parameter.
       if (known && error instanceof MillpondError && error.status === 400) return list()

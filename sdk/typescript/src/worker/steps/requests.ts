@@ -40,14 +40,14 @@ export async function listSteps(
   options?: RequestOptions,
   known?: string
 ): Promise<Listing> {
-  const readPage = (query: RequestOptions['query']) =>
+  const readPage = (page: RequestOptions) =>
     connection
-      .request<Listing>('GET', `${jobPath(queue, id)}/steps`, { ...options, query })
+      .request<Listing>('GET', `${jobPath(queue, id)}/steps`, { ...options, ...page })
       .catch(rethrowWithClientField)
       .catch(rethrowExplained)
-  const first = await readPage({ known })
+  const first = await readPage({ query: { known } })
   for (let page = first; page.next_page_token;) {
-    page = await readPage({ page_token: page.next_page_token })
+    page = await readPage({ query: { page_token: page.next_page_token }, combinable: false })
     first.steps.push(...page.steps)
     first.key_generations = [...(first.key_generations ?? []), ...(page.key_generations ?? [])]
   }

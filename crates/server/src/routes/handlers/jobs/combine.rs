@@ -1,17 +1,20 @@
 //! Serves independent calls on several job queues in one request.
 
-use axum::body::{Body, HttpBody as _, to_bytes};
+use axum::body::{Body, Bytes, HttpBody as _, to_bytes};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Request};
+use axum::http::{HeaderValue, Request, Uri};
 use axum::response::Response;
 use futures_util::future::join_all;
 use millpond_api::job as request;
+use millpond_api::shape::Parsed;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use uuid::Uuid;
 
 use super::read;
 use crate::app::App;
 use crate::error::ApiError;
-use crate::http::combined::{Call, jobs_per_fetch};
+use crate::http::combined::{Call, Input, jobs_per_fetch};
 use crate::http::delivery::{Deliveries, ReceiptBody};
 use crate::http::extract::Target;
 use crate::http::responses::SelfReserved;
@@ -41,11 +44,8 @@ pub(crate) async fn combine(
     head.extensions.insert(collected.clone());
 
     let mut calls = Vec::new();
-    for call in body.get("calls").items() {
-        let [queue, verb, body] =
-            ["queue", "verb", "body"].map(|name| call.get(name).text().unwrap_or_default());
-        let (path, body) = (format!("/v1/jobQueues/{queue}:{verb}"), bytes.slice_ref(body.as_bytes()));
-        calls.push(Call { path, body, is_first: calls.is_empty() });
+    for (index, call) in body.get("calls").items().iter().enumerate() {
+        calls.push(call_of(call, index, &bytes)?);
     }
     let share = app.combined.reserve(&target.environment.text, &calls).await?;
     let jobs_per_fetch = jobs_per_fetch(&calls);
@@ -62,6 +62,34 @@ pub(crate) async fn combine(
     let mut response = json(Body::new(body));
     response.extensions_mut().insert(SelfReserved);
     Ok(response)
+}
+
+/// Returns the request that a call stands for. `bytes` is the text from which it was parsed.
+fn call_of(call: &Parsed<'_>, index: usize, bytes: &Bytes) -> Result<Call, ApiError> {
+    let [queue, verb, body] = ["queue", "verb", "body"].map(|name| call.get(name).text().unwrap_or_default());
+    let posted = || Input::Body(bytes.slice_ref(body.as_bytes()));
+    let field = || format!("calls[{index}].job");
+    let (path, input) = match (verb, call.get("job").uuid().map(Uuid::from_u128)) {
+        ("call", Some(job)) => (format!("/v1/jobQueues/{queue}/jobs/{job}:call"), posted()),
+        ("steps", Some(job)) => (format!("/v1/jobQueues/{queue}/jobs/{job}/steps"), query_of(body)?),
+        ("call" | "steps", None) => return Err(ApiError::missing(&field())),
+        (_, Some(job)) => {
+            return Err(ApiError::field(
+                field(),
+                job.to_string(),
+                format!("{verb} takes no job; only call and steps do"),
+            ));
+        }
+        (_, None) => (format!("/v1/jobQueues/{queue}:{verb}"), posted()),
+    };
+    Ok(Call { path, input, is_first: index == 0 })
+}
+
+fn query_of(body: &str) -> Result<Input, ApiError> {
+    let parameters = request::COMBINED_STEPS.parse(body.as_bytes())?;
+    let known = utf8_percent_encode(parameters.get("known").text().unwrap_or_default(), NON_ALPHANUMERIC);
+    let uri = Uri::try_from(format!("/?known={known}"));
+    uri.map(Input::Query).map_err(|error| ApiError::internal(error.to_string()))
 }
 
 /// Renders a [`millpond_api::response::JobCallResults`] without parsing the bodies again.

@@ -1,8 +1,6 @@
 //! The long poll with which viewers follow jobs.
 
 use axum::body::Body;
-use axum::http::HeaderValue;
-use axum::http::header::CONNECTION;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::job::stream::FOLLOW;
@@ -14,6 +12,7 @@ use super::{read, submit};
 use crate::access::reach;
 use crate::app::App;
 use crate::error::ApiError;
+use crate::http::connections::LongPoll;
 use crate::http::extract::Target;
 use crate::request::Phases;
 use crate::routes::convert::{job_input, job_stream};
@@ -42,9 +41,8 @@ pub(crate) async fn follow(
     if !refused.is_empty() {
         return Ok(respond(&JobsFollowed { jobs: refused }));
     }
-    // Each wait holds a connection. Viewers must poll rather than lock out the workers.
-    let must_poll = wait.is_some() && app.observer.http.is_crowded();
-    let wait = wait.filter(|_| !must_poll).unwrap_or(Span::ZERO);
+    let long_poll = LongPoll::decide(&app.observer, wait.is_some());
+    let wait = wait.filter(|_| long_poll == LongPoll::Allowed).unwrap_or(Span::ZERO);
     let mut shutdown = app.shutdown.clone();
     Phases::may_wait(wait.duration());
     let news = tokio::select! {
@@ -53,11 +51,7 @@ pub(crate) async fn follow(
         () = shutdown.draining(), if wait > Span::ZERO => Vec::new(),
     };
     let news = news.into_iter().map(|(index, news)| job_stream::news(index, &jobs[index], news));
-    let mut response = respond(&JobsFollowed { jobs: news.collect() });
-    if must_poll {
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-    }
-    Ok(response)
+    Ok(long_poll.finish(respond(&JobsFollowed { jobs: news.collect() })))
 }
 
 fn refusal((index, job): (usize, &FollowedJob)) -> Option<JobNews> {

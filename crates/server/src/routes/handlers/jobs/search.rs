@@ -10,8 +10,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::HeaderValue;
-use axum::http::header::{CONNECTION, USER_AGENT};
+use axum::http::header::USER_AGENT;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::input_error::Fault;
@@ -29,6 +28,7 @@ use millpond_rules::time::Timestamp;
 use super::{queue_of, read, submit};
 use crate::app::App;
 use crate::error::ApiError;
+use crate::http::connections::LongPoll;
 use crate::http::extract::{Environment, Query, Target};
 use crate::request::Phases;
 use crate::routes::convert::{evidence, job, job_input};
@@ -89,9 +89,8 @@ pub(crate) async fn get(
         duration::parse_within(text, Duration::ZERO..=WAIT_MAX).map_err(|fault| fault.at("wait", text))
     };
     let wait = query.text("wait").map(parse).transpose()?;
-    // Each wait holds a connection. Callers must poll rather than lock out the workers that they wait for.
-    let must_poll = wait.is_some() && app.observer.http.is_crowded();
-    if let Some(wait) = wait.map(|wait| if must_poll { Duration::ZERO } else { wait }) {
+    let long_poll = LongPoll::decide(&app.observer, wait.is_some());
+    if let Some(wait) = wait.map(|wait| if long_poll == LongPoll::Allowed { wait } else { Duration::ZERO }) {
         let mut shutdown = app.shutdown.clone();
         Phases::may_wait(wait);
         tokio::select! {
@@ -104,16 +103,13 @@ pub(crate) async fn get(
     let trails = trails_of(app, &target.environment, vec![found.delivery.clone()]).await?;
     let attempts: Vec<_> = trails.iter().flat_map(|trail| &trail.attempts).map(evidence::attempt).collect();
     let report = found.report.as_deref();
-    let mut response = respond(&Job {
+    let response = respond(&Job {
         logs: report.map(|report| report.lines.iter().map(job::log_line).collect()),
         logs_dropped_count: report.map(|report| report.dropped),
         attempts: (!attempts.is_empty()).then_some(attempts),
         ..job::job(&queue, &found)
     });
-    if must_poll {
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-    }
-    Ok(response)
+    Ok(long_poll.finish(response))
 }
 
 /// Returns a search for the jobs of a queue in some states, without their payloads.

@@ -14,6 +14,7 @@ use super::work::refuse_combined_wait;
 use super::{queue_of, read, submit, submit_in_place};
 use crate::app::App;
 use crate::error::ApiError;
+use crate::http::connections::LongPoll;
 use crate::http::extract::{Query, Target};
 use crate::request::Phases;
 use crate::routes::convert::job_input::{excluded, span};
@@ -34,19 +35,20 @@ pub(crate) async fn store(
             body.get("steps").items().iter().map(job_step::new_step).collect::<Result<_, _>>()?;
         (steps, span(body.get("wait")).filter(|wait| *wait > Span::ZERO))
     };
+    let long_poll = LongPoll::decide(&app.observer, wait.is_some());
     if let Some(wait) = wait {
-        wait_for_steps(app, target, job_step::step_wait(&steps, wait)?).await?;
+        let wanted = job_step::step_wait(&steps, wait)?;
+        refuse_combined_wait(wait.duration())?;
+        if long_poll == LongPoll::Allowed {
+            wait_for_steps(app, target, wanted).await?;
+        }
     }
     let outcomes = submit_in_place(app, target, requests::store_steps(queue_of(target)?, steps)).await?;
-    Ok(respond(&JobStepsStored { results: outcomes.into_iter().map(job_step::result).collect() }))
+    let results = outcomes.into_iter().map(job_step::result).collect();
+    Ok(long_poll.finish(respond(&JobStepsStored { results })))
 }
 
 async fn wait_for_steps(app: &App, target: &Target<'_>, wanted: StepWait) -> Result<(), ApiError> {
-    refuse_combined_wait(wanted.wait.duration())?;
-    // Each wait holds a connection, so workers poll while those are scarce.
-    if app.observer.http.is_crowded() {
-        return Ok(());
-    }
     let mut shutdown = app.shutdown.clone();
     Phases::may_wait(wanted.wait.duration());
     tokio::select! {
