@@ -33,8 +33,8 @@ jobs:
     strategy:
       matrix:
         include:
-          - { runner: ubuntu-24.04, target: x86_64-unknown-linux-gnu }
-          - { runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-gnu }
+          - { runner: ubuntu-24.04, target: x86_64-unknown-linux-gnu, tuned: 1 }
+          - { runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-gnu, tuned: 1 }
           - { runner: macos-15-intel, target: x86_64-apple-darwin }
           - { runner: macos-15, target: aarch64-apple-darwin }
     runs-on: ${{ matrix.runner }}
@@ -42,11 +42,18 @@ jobs:
       # The compiler that the tests run on.
       RUSTUP_TOOLCHAIN: 1.100.1
       TARGET: ${{ matrix.target }}
+      TUNED: ${{ matrix.tuned }}
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools --no-self-update
+      # For the benchmarks that a tuned build runs. The runners have PostgreSQL.
+      - if: matrix.tuned
+        uses: actions/setup-node@48b55a011bda9f5d6aeb4c2d9c7362e8dae4041e # v6.4.0
+        with:
+          node-version: 26
+          package-manager-cache: false
       - run: |
           binary=$(scripts/build "$TARGET")
           mkdir -p "binaries/$TARGET"

@@ -2,7 +2,8 @@
 // waits for its result. The callers and the handlers share one process, and both servers flush before they respond.
 //
 // Restate runs with one partition and with its default number, and each row shows the one with the better median. Each
-// ratio is that of two runs in one round. ONLY is a regular expression for the rows.
+// ratio is that of two runs in one round. ONLY is a regular expression for the rows. SYSTEMS=Millpond runs
+// Millpond alone, once.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -192,6 +193,9 @@ async function compare() {
 if (process.send) {
   const subject = JSON.parse(process.argv[2])
   process.send(await { millpond, restate }[subject.run](subject))
+} else if (process.env.SYSTEMS === 'Millpond') {
+  const times = await millpond()
+  for (const [index, { label }] of ROWS.entries()) console.log(`${label}: ${times[index].toFixed(2)} ms per job`)
 } else {
   await compare()
 }
