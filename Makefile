@@ -4,7 +4,7 @@ LISTEN ?= 127.0.0.1:8400
 DATA_DIR ?= ./data
 # The Rust target of `make dist`; by default, this machine's.
 TARGET =
-# With 1, `make dist` and the benchmarks use the tuned build, which takes several times as long.
+# With 1, `make dist` and `make bench` use the tuned build, which takes several times as long.
 TUNED =
 # The parts of `make test` or `make soak` to run; by default, all.
 PARTS =
