@@ -82,3 +82,13 @@ test('the wait ends when an older server refuses the step wait', async () => {
   await resume(callOf(10), { world })
   assert.deepEqual([world.server.state, world.count('step_wait')], ['suspended', 1])
 })
+
+test('a job does not wait while its client has no room for a step wait', async () => {
+  const world = new MemoryJob()
+  for (let count = 0; count < 32; count++)
+    new MemoryJob(world).start((job) =>
+      Promise.all([job.step('busy', () => world.pause(5000)), job.receiveSignal('go')])
+    )
+  await resume(callOf(10), { world })
+  assert.deepEqual([world.server.state, world.count('step_wait')], ['suspended', 0])
+})

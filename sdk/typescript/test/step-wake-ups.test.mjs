@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { MillpondError } from 'millpond'
+import { MillpondError, TerminalError } from 'millpond'
 
 import { child, MemoryJob } from './support/memory-job.mjs'
 
@@ -119,3 +119,64 @@ test('a step wait that gets no response is cancelled when the job is settled', a
   await world.advance(50)
   assert.deepEqual([world.server.state, signal.aborted], ['completed', true])
 })
+
+/** Starts jobs beside `first` that hold the other 31 step waits of its client, and returns one more job. */
+async function fillClient(first) {
+  for (let count = 1; count < 32; count++) await startBusy(new MemoryJob(first), ['go'])
+  return new MemoryJob(first)
+}
+
+test('32 jobs of a client have a step wait, and another polls once a second', async () => {
+  const first = new MemoryJob()
+  const surplus = await fillClient(first)
+  await startBusy(first, ['go'])
+  const received = await startBusy(surplus, ['go'])
+  const writeCounts = [first.count('step'), surplus.count('step')]
+  await first.advance(3500)
+  assert.deepEqual([first.count('step') - writeCounts[0], first.count('step_wait')], [0, 1])
+  assert.deepEqual([surplus.count('step') - writeCounts[1], surplus.count('step_wait')], [3, 0])
+  surplus.server.signal('go')
+  await first.advance(500)
+  assert.deepEqual(received, ['go'])
+})
+
+test('a job of a full client replaces its own step wait, and keeps its place', async () => {
+  const first = new MemoryJob()
+  const surplus = await fillClient(first)
+  first.start(async (job) => {
+    void job.step('busy', never)
+    void job.receiveSignal('early')
+    await first.pause(100)
+    await job.receiveSignal('late')
+  })
+  await first.advance(0)
+  await startBusy(surplus, ['go'])
+  await first.advance(2500)
+  assert.deepEqual([first.count('step_wait'), surplus.count('step_wait')], [2, 0])
+})
+
+const ENDS = {
+  'its signal arrives': (world) => world.server.signal('go'),
+  'its job completes': (_, step) => step.resolve(),
+  'its job fails': (_, step) => step.reject(new TerminalError('no')),
+  'its request fails': (_, __, request) => request.reject(new MillpondError('connection_lost', 'lost'))
+}
+
+for (const [cause, end] of Object.entries(ENDS)) {
+  test(`a step wait makes room for another job's when ${cause}`, async () => {
+    const first = new MemoryJob()
+    const surplus = await fillClient(first)
+    const [step, request] = [Promise.withResolvers(), Promise.withResolvers()]
+    first.untilDue = (body) => Promise.race([first.server.untilDue(body), request.promise])
+    first.start((job) => {
+      void job.receiveSignal('go')
+      return job.step('busy', () => step.promise)
+    })
+    await first.advance(0)
+    await startBusy(surplus, ['go'])
+    assert.deepEqual([first.count('step_wait'), surplus.count('step_wait')], [1, 0])
+    end(first, step, request)
+    await first.advance(2000)
+    assert.equal(surplus.count('step_wait'), 1)
+  })
+}

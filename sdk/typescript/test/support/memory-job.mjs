@@ -10,15 +10,27 @@ import { fakeConnection, manualClock } from './clock.mjs'
 export const child = (site, ms) => ({ queue: 'children', data: { site, ms } })
 
 export class MemoryJob {
-  clock = manualClock()
-  server = new MemoryServer(this.clock, () => {})
   /** Each has its `route`, which is `step_wait` for a `:step` with `wait`, its `body` and its `signal`. */
   requests = []
   /** Can delay a request, or throw in place of the server. */
   before = () => {}
   untilDue = (body) => this.server.untilDue(body)
   loop = { stopProgress() {}, cutOff() {}, completeWithFetch() {}, keepSlot: () => () => {}, onOutlived() {} }
-  #session = new Session(fakeConnection((_, path, options) => this.#request(path, options)))
+  #session
+  /** The jobs of the client, by their queues. */
+  #jobs
+  #queue
+
+  /** With `sibling`, the job shares that one's clock and client. */
+  constructor(sibling) {
+    const request = (_, path, options) => this.#jobs.get(path.split(/[:/]/)[2]).#request(path, options)
+    this.clock = sibling?.clock ?? manualClock()
+    this.server = new MemoryServer(this.clock, () => {})
+    this.#session = sibling ? sibling.#session : new Session(fakeConnection(request))
+    this.#jobs = sibling ? sibling.#jobs : new Map()
+    this.#queue = sibling ? `q${this.#jobs.size}` : 'q'
+    this.#jobs.set(this.#queue, this)
+  }
 
   count = (route) => this.requests.filter((request) => request.route === route).length
   pause = (ms) => new Promise((resolve) => this.clock.setTimeout(resolve, ms))
@@ -30,8 +42,9 @@ export class MemoryJob {
       steps.configure({ workflow })
       return steps.enterWorkflow(() => handler(context))
     })
-    const owner = { session: this.#session, queue: 'q', report() {}, timeoutMs: () => timeoutMs, loop: this.loop }
-    new Attempt(owner, kind, [this.server.fetch('1')], this.clock.now(), 'run')
+    const queue = this.#queue
+    const owner = { session: this.#session, queue, report() {}, timeoutMs: () => timeoutMs, loop: this.loop }
+    new Attempt(owner, kind, [{ ...this.server.fetch('1'), queue }], this.clock.now(), 'run')
   }
 
   /** Moves the clock, and leaves the worker the turns of the event loop in which it suspends a job. */

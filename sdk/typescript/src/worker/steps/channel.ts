@@ -16,11 +16,15 @@ import type { StoredJournal } from './types.js'
 
 /** How long the server holds a wait. A connection that is silently dropped delays a wake-up by about as long. */
 const WAIT_MS = 10_000
+/** Each wait holds a connection, and handlers need file descriptors too. */
+const WAITERS_MAX = 32
 
 export class StepChannel {
   readonly #connection: Connection
   readonly #steps: Coalescer<Item, wire.JobStepResult>
   readonly #known = new KnownSteps()
+  /** The waits in flight of each run. It has several only until the server has ended those that it replaced. */
+  readonly #waits = new Map<object, number>()
   #count = 0
 
   constructor(connection: Connection) {
@@ -35,12 +39,22 @@ export class StepChannel {
     return this.#steps.add(queue, { id: String(this.#count), json })
   }
 
+  /** Returns whether `waiter`, which stands for one run of a job, can start a wait or replace its own. */
+  hasRoomFor(waiter: object): boolean {
+    return this.#waits.size < WAITERS_MAX || this.#waits.has(waiter)
+  }
+
   /** Tries once to read a job's steps as soon as one has ended. The signal gives the request a connection of its own. */
-  async wait(queue: string, steps: object[], signal: AbortSignal): Promise<wire.JobStepResult[]> {
+  async wait(waiter: object, queue: string, steps: object[], signal: AbortSignal): Promise<wire.JobStepResult[]> {
     const json = JSON.stringify({ steps, wait: duration('waitMs', WAIT_MS) })
     const request = { json, signal, deadline: now() + WAIT_MS + TRY_TIMEOUT_MS, retry: false, untraced: true }
     const path = `${jobQueuePath(queue)}:step`
-    return (await this.#connection.request<wire.JobStepsStored>('POST', path, request)).results
+    this.#countWaits(waiter, 1)
+    try {
+      return (await this.#connection.request<wire.JobStepsStored>('POST', path, request)).results
+    } finally {
+      this.#countWaits(waiter, -1)
+    }
   }
 
   read(queue: string, id: string): Promise<StoredJournal> {
@@ -69,6 +83,12 @@ export class StepChannel {
   /** Ends the job's sleeps and waits of a name, or with `lingerMs` only its suspension. */
   async wake(queue: string, id: string, body: { name: string } | { lingerMs: number }): Promise<void> {
     await call(this.#connection, 'POST', `${jobPath(queue, id)}:wake`, { body })
+  }
+
+  #countWaits(waiter: object, change: 1 | -1): void {
+    const count = (this.#waits.get(waiter) ?? 0) + change
+    if (count > 0) this.#waits.set(waiter, count)
+    else this.#waits.delete(waiter)
   }
 
   async #post(queue: string, steps: Item[]): Promise<wire.JobStepResult[]> {

@@ -94,7 +94,8 @@ export class LeaseJournal implements Journal {
 
   get canWaitForSteps(): boolean {
     const { server } = this.#session.connection
-    return this.isWritable && server.supports('step_order') && server.supports('step_wait')
+    const isSupported = server.supports('step_order') && server.supports('step_wait')
+    return this.isWritable && isSupported && this.#session.steps.hasRoomFor(this)
   }
 
   get completion(): object | undefined {
@@ -167,7 +168,7 @@ export class LeaseJournal implements Journal {
     const steps = reads.map((read) => ({ id, lease_generation, ...read }))
     this.#settled ??= abortedAfter(this.#attempt.settled)
     try {
-      const results = await this.#session.steps.wait(this.#lease.queue, steps, this.#settled)
+      const results = await this.#session.steps.wait(this, this.#lease.queue, steps, this.#settled)
       return results.some(({ step }) => step?.state !== 'pending')
     } catch (error) {
       // The polls go on, and they meet any failure that matters.

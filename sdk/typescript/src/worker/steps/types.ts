@@ -142,7 +142,7 @@ export interface Journal {
   throwIfEnded(): void
   /** Returns the step as it is stored, or nothing if the server is too old for such a write. */
   store(write: Write): Promise<StoredStep | undefined>
-  /** Whether the server can be asked for `waitForSteps`. */
+  /** Whether the server can be asked for `waitForSteps`, and the client has room for it. */
   readonly canWaitForSteps?: boolean
   /** Waits for one of these pending steps to end, and returns whether one has. It can return early, but never rejects. */
   waitForSteps?(reads: Write[]): Promise<boolean>
