@@ -23,6 +23,8 @@ export interface Pace {
   partialPollsMax: number
   /** A younger poll is not cancelled, because its response may be on its way. */
   cancelAfterMs: number
+  /** Whether a lane beyond `partialPollsMax` opens no poll while a cancelled one still holds its connection. */
+  awaitsCancelled?: true
   /** Resolves when the viewers that have gathered are to be sent. */
   untilDispatch(previousAt: number): Promise<void>
   /** Returns how long the viewers that a response has left without news wait before they rejoin. Default: 0. */
@@ -61,7 +63,8 @@ export class Lane {
   readonly #connection: Requester
   readonly #pace: Pace
   readonly #requeue: (viewer: Viewer) => void
-  readonly #polls = new Set<Group>()
+  /** Each poll's promise resolves when it has left this map. */
+  readonly #polls = new Map<Group, Promise<void>>()
   /** The viewers that wait for the next dispatch. */
   #next: Group | undefined
   #dispatchedAt = -Infinity
@@ -70,6 +73,10 @@ export class Lane {
     this.#connection = connection
     this.#pace = pace
     this.#requeue = requeue
+  }
+
+  get pollCount(): number {
+    return this.#polls.size
   }
 
   add(viewer: Viewer): void {
@@ -83,14 +90,21 @@ export class Lane {
   async #dispatch(next: Group): Promise<void> {
     const { partialPollsMax, cancelAfterMs } = this.#pace
     await this.#pace.untilDispatch(this.#dispatchedAt)
+    for (let closing = this.#awaitedPoll(); closing; closing = this.#awaitedPoll()) await closing
     this.#next = undefined
     this.#dispatchedAt = now()
-    const surplus = [...this.#polls]
+    const surplus = [...this.#polls.keys()]
       .filter(({ viewers, createdAt }) => viewers.size < JOBS_PER_POLL && now() - createdAt >= cancelAfterMs)
       .sort((a, b) => b.viewers.size - a.viewers.size)
       .slice(partialPollsMax)
     const viewers = [next, ...surplus].flatMap((group) => [...group.viewers])
     this.#pollAll(viewers, JOBS_PER_POLL)
+  }
+
+  /** Returns the end of a cancelled poll that the next dispatch must wait for. */
+  #awaitedPoll(): Promise<void> | undefined {
+    if (!this.#pace.awaitsCancelled || this.#polls.size <= this.#pace.partialPollsMax) return undefined
+    return [...this.#polls].find(([{ signal }]) => signal.aborted)?.[1]
   }
 
   #pollAll(viewers: Viewer[], size: number): void {
@@ -100,7 +114,8 @@ export class Lane {
   async #poll(viewers: Viewer[]): Promise<void> {
     const group = new Group()
     for (const viewer of viewers) group.add(viewer)
-    this.#polls.add(group)
+    const ended = Promise.withResolvers<void>()
+    this.#polls.set(group, ended.promise)
     try {
       const cursors = viewers.map(({ cursor }) => cursor)
       const { waitMs, onlyResults } = this.#pace
@@ -117,6 +132,7 @@ export class Lane {
       else for (const viewer of group.viewers) viewer.reject(error)
     }
     this.#polls.delete(group)
+    ended.resolve()
     for (const viewer of group.viewers) this.#requeue(viewer)
   }
 }

@@ -20,11 +20,17 @@ const PACE: Pace = {
   // Cancelling a poll closes its connection, so many may stay open.
   partialPollsMax: 256,
   cancelAfterMs: 0,
+  // Closing takes a round trip, or seconds behind some proxies, and each new wait would open a connection meanwhile.
+  awaitsCancelled: true,
   untilDispatch: endOfTick,
   restMs: (jobs) => (jobs - UNPACED_JOBS_MAX) * REST_MS_PER_JOB
 }
 
 const lanes = new WeakMap<Connection, Lane>()
+
+export function countSharedPolls(connection: Connection): number {
+  return lanes.get(connection)?.pollCount ?? 0
+}
 
 /**
  * Waits for a job's `result` event. Returns nothing if the caller must ask for the job itself: `end` has come, the job
@@ -38,6 +44,8 @@ export async function sharedResult(
 ): Promise<Extract<JobEvent, { type: 'result' }> | undefined> {
   // A recording belongs to its caller's async context, which a shared poll would pass on to the others.
   if (connection.isolatesCalls || isRecording()) return undefined
+  // A codec can depend on that context too, and one slow output would delay every result of its poll.
+  if (connection.codec) return undefined
   if (now() >= end || !connection.server.supports('only_results')) return undefined
   const lane = lanes.get(connection) ?? new Lane(connection, PACE)
   lanes.set(connection, lane)

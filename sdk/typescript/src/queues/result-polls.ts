@@ -24,12 +24,14 @@ type End = Pick<Job, 'id' | 'state' | 'output' | 'output_error' | 'batch_id'>
 
 const pollers = new WeakMap<Connection, { longPolls: number; nextPollAt: number }>()
 
+/** `countShared` returns the client's shared polls, which count towards the limit of long polls. */
 export async function pollResult<Output>(
   connection: Connection,
   queue: string,
   id: string,
   options: ResultOptions,
-  startedAt = now()
+  startedAt = now(),
+  countShared: (connection: Connection) => number = () => 0
 ): Promise<Output> {
   const end = endOf(options, startedAt)
   // A signal gives a long poll its own connection, so that it does not delay other calls.
@@ -38,14 +40,15 @@ export async function pollResult<Output>(
   const poller = pollers.get(connection) ?? { longPolls: 0, nextPollAt: 0 }
   // An isolated call can end without running `finally`, and would stay counted.
   if (!connection.isolatesCalls) pollers.set(connection, poller)
+  const hasRoom = () => poller.longPolls + countShared(connection) < LONG_POLLS_MAX
   for (;;) {
-    if (poller.longPolls >= LONG_POLLS_MAX) {
+    if (!hasRoom()) {
       poller.nextPollAt = Math.max(poller.nextPollAt, now()) + POLL_SPACING_MS
       await sleep(Math.min(poller.nextPollAt, end) - now(), signal)
       signal.throwIfAborted()
     }
     const sentAt = now()
-    const isLong = poller.longPolls < LONG_POLLS_MAX
+    const isLong = hasRoom()
     const waitMs = isLong ? Math.min(Math.max(end - sentAt, 0), LONG_POLL_MS) : 0
     // Even a wait of 0 makes the server keep the job for the next poll, whatever its `delete_after`.
     const poll = { query: { wait: duration('waitMs', waitMs) }, signal: isLong ? signal : undefined }
@@ -68,7 +71,7 @@ export async function pollResult<Output>(
       // A send from a transaction learns only now which job has its payload.
       const { reason, existing_id: existingId } = (job.output ?? {}) as { reason?: unknown; existing_id?: string }
       if (reason !== 'debounced' || !existingId) throw jobCancelled(job)
-      return pollResult(connection, queue, existingId, options, startedAt)
+      return pollResult(connection, queue, existingId, options, startedAt, countShared)
     }
     if (now() >= end) {
       const message = `no result of job ${id} within ${timeoutMs} ms: ${cause?.message ?? stateOf(job)}`

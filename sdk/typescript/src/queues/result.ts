@@ -4,7 +4,7 @@ import { now, sleep } from '../base/clock.js'
 import { warn } from '../base/connect-options.js'
 import { hasCode, isObject, MillpondError } from '../base/errors.js'
 import { throwIfEncoded } from '../codec/envelope.js'
-import { sharedResult } from '../follow/results.js'
+import { countSharedPolls, sharedResult } from '../follow/results.js'
 import { call } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
 import { isRecording } from '../http/recording.js'
@@ -39,7 +39,7 @@ export async function waitForResult<Output>(
   }
   try {
     // Only the job itself has all that an error says.
-    return await pollResult(connection, queue, id, options, startedAt)
+    return await pollResult(connection, queue, id, options, startedAt, countSharedPolls)
   } catch (error) {
     const isDeletedSince = result && hasCode(error, 'job_not_found') && !isDebounced(result.output)
     if (!isDeletedSince) throw error

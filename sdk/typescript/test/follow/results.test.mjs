@@ -1,12 +1,14 @@
 // The polls that the calls of `result()` share.
 
 import assert from 'node:assert/strict'
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { once } from 'node:events'
 import { describe, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import * as fc from 'fast-check'
 import { Millpond } from 'millpond'
 
+import { codecOf } from '../codec/support.mjs'
 import { useClient } from '../support/client.mjs'
 import { problem, startMock } from '../support/mock.mjs'
 import { eventually } from '../support/wait.mjs'
@@ -26,7 +28,7 @@ async function startJobs(t) {
     if (job === null) return { index, error: { code: 'job_not_found', detail: id } }
     return { index, events: [{ id: 'end', type: 'result', ...job }], done: true }
   }
-  const { url, requests } = await startMock(t, async ({ url, body }, response) => {
+  const { url, requests, server } = await startMock(t, async ({ url, body }, response) => {
     if (!body) {
       const [, id] = /jobs\/(.*)\?/.exec(url)
       return ended.get(id) === null ? problem(response, 404, 'job_not_found') : { id, ...ended.get(id) }
@@ -47,7 +49,7 @@ async function startJobs(t) {
   const app = new Millpond({ url })
   t.after(() => app.close())
   const polled = () => [...open.keys()].flatMap(({ jobs }) => jobs.map(({ id }) => id))
-  return { queue: app.jobQueue('q'), requests, open, polled, ended, end }
+  return { queue: app.jobQueue('q'), requests, server, open, polled, ended, end }
 }
 
 async function startLastingWaits(queue, run) {
@@ -150,6 +152,43 @@ test('waits that begin one by one are merged, and those of one tick share full p
   assert.ok(requests.every(({ body }) => body.only_results))
 })
 
+test('waits open few connections although a proxy is slow to close the polls that are merged', async (t) => {
+  const { queue, server, polled, end } = await startJobs(t)
+  server.httpAllowHalfOpen = true
+  let connectionCount = 0
+  server.on('connection', () => (connectionCount += 1))
+  const ids = Array.from({ length: 500 }, (_, number) => `${number}`)
+  const results = []
+  for (const id of ids) {
+    results.push(queue.result(id))
+    await setImmediate()
+  }
+  await eventually('all wait', () => new Set(polled()).size === ids.length)
+  assert.ok(connectionCount <= 256 + 64, `${connectionCount} connections`)
+  for (const id of ids) end(id, { state: 'completed', output: id })
+  assert.deepEqual(await Promise.all(results), ids)
+})
+
+test('the reads of failed jobs open no long polls beside 256 shared ones', async (t) => {
+  const { queue, server, open, ended, end } = await startJobs(t)
+  const lasting = Array.from({ length: 256 }, (_, number) => `lasting-${number}`)
+  const results = []
+  for (const id of lasting) {
+    results.push(queue.result(id))
+    await setImmediate()
+  }
+  await eventually('each has a poll', () => open.size === lasting.length)
+  let connectionCount = 0
+  server.on('connection', () => (connectionCount += 1))
+  const failed = Array.from({ length: 300 }, (_, number) => `failed-${number}`)
+  for (const id of failed) ended.set(id, { state: 'failed' })
+  await Promise.all(failed.map((id) => assert.rejects(queue.result(id), { code: 'job_failed' })))
+  // One is for their shared poll, and the rest are the pool of all short requests.
+  assert.ok(connectionCount <= 1 + 64, `${connectionCount} new connections`)
+  for (const id of lasting) end(id, { state: 'completed', output: id })
+  assert.deepEqual(await Promise.all(results), lasting)
+})
+
 describe('with a server', { timeout: 120_000 }, () => {
   const fixture = useClient()
   const { newQueue, throughProxy } = fixture
@@ -183,6 +222,47 @@ describe('with a server', { timeout: 120_000 }, () => {
     proxy.delay = ({ verbs }) => verbs.includes('follow') && queue.deleteJobs(id)
     await assert.rejects(proxied.result(id), { code: 'job_failed', message: /bounced/ })
     await assert.rejects(queue.result(id), { code: 'job_not_found' })
+  })
+
+  /** Completes a job for each name, whose output is that name, encoded with it as the key. */
+  async function completeEncoded(queue, names) {
+    const ids = []
+    for (const name of names) {
+      const app = new Millpond({ url: fixture.server.url, codec: codecOf(name) })
+      const encoding = app.jobQueue(queue.name)
+      ids.push((await encoding.send({})).id)
+      await encoding.complete(await encoding.fetch(), { output: name })
+      await app.close()
+    }
+    return ids
+  }
+
+  function decodingWith(t, { name }, decode) {
+    const app = new Millpond({ url: fixture.server.url, codec: { encode: (text) => text, decode } })
+    t.after(() => app.close())
+    return app.jobQueue(name)
+  }
+
+  test("a codec decodes each result in its caller's async context", async (t) => {
+    const queue = await newQueue()
+    const tenants = ['a', 'b', 'c']
+    const ids = await completeEncoded(queue, tenants)
+    const tenant = new AsyncLocalStorage()
+    const decoding = decodingWith(t, queue, (encoded) => codecOf(tenant.getStore()).decode(encoded))
+    const results = ids.map((id, index) => tenant.run(tenants[index], () => decoding.result(id)))
+    assert.deepEqual(await Promise.all(results), tenants)
+  })
+
+  test('a result that is slow to decode delays no other', async (t) => {
+    const queue = await newQueue()
+    const ids = await completeEncoded(queue, ['slow', 'quick'])
+    const decoding = decodingWith(t, queue, async (encoded) => {
+      const [key] = encoded.split('.')
+      if (key === 'slow') await quick
+      return codecOf(key).decode(encoded)
+    })
+    const [slow, quick] = ids.map((id) => decoding.result(id))
+    assert.deepEqual(await Promise.all([slow, quick]), ['slow', 'quick'])
   })
 
   test("a proxy's rule against shared polls leaves each call its own", async (t) => {
