@@ -19,6 +19,8 @@ const problem = (status, fields) => ({ status, body: JSON.stringify({ effect: 'n
 async function setUp(t, name) {
   t.after(() => app.close({ timeoutMs: 0 }))
   const proxy = await startProxy(t, fixture.server.url)
+  // The faults are aimed at single calls, so one that happens to be combined is refused and sent again alone.
+  proxy.lacks = 'job'
   const warnings = []
   const app = new Millpond({ url: proxy.url, onWarning: (message) => warnings.push(message) })
   const child = app.task(`${name}-child`, { concurrency: 500 }, (item) => item)
@@ -93,6 +95,7 @@ test('a full quota postpones a call without a slot or an attempt', async (t) => 
   await eventually('the job is snoozed', async () => (await parent.queue.get()).status.deferredCount)
   assert.match(warnings[0], /call "items" is postponed/)
   proxy.refuse = () => {}
+  proxy.lacks = undefined
   await parent.queue.updateJobs({ id: handle.id }, { delayMs: 0 })
   assert.deepEqual(await handle.result(WAIT), [1])
 })

@@ -1,6 +1,6 @@
 /**
- * Sends the calls on job queues from one turn of the event loop in one `jobs:combine` request. It handles single tries,
- * so retries, order and fencing stay with the callers. Each call keeps its own result, deadline and error object.
+ * Sends the calls on queues and jobs from one turn of the event loop in one `jobs:combine` request. It handles single
+ * tries, so retries, order and fencing stay with the callers. Each call keeps its own result, deadline and error object.
  */
 
 import { AsyncResource } from 'node:async_hooks'
@@ -70,7 +70,12 @@ export class Combiner {
   #lastPath = ''
   #repeats = 0
 
-  constructor(transport: Transport, server: Server, route: Pick<Route, 'prefix' | 'headers'>, rounding?: RoundingCheck) {
+  constructor(
+    transport: Transport,
+    server: Server,
+    route: Pick<Route, 'prefix' | 'headers'>,
+    rounding?: RoundingCheck
+  ) {
     this.#rounding = rounding
     this.#server = server
     this.#transport = transport
@@ -122,7 +127,7 @@ export class Combiner {
       }
       const earlier = counts.get(path) ?? 0
       if (overlaps(call.target)) counts.set(path, earlier + 1)
-      // Heartbeats must not wait for other work, nor that for listings, which can be large.
+      // Heartbeats must not wait for other calls, and other calls must not wait for listings, which can be large.
       const { verb } = call.target
       const key = verb === 'touch' || verb === 'steps' ? verb : earlier
       let group = open.get(key)
