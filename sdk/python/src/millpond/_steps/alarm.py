@@ -14,6 +14,7 @@ from .._operation import run
 from .._records import Wire
 from .._stores.steps import ServerSteps
 from .call import Call
+from .wait_places import process_places
 
 _STEPS_MAX = 100
 _PAUSE = 1.0
@@ -34,12 +35,13 @@ class Alarm:
         self._store = store
         self._lock = lock
         self._wake = wake
+        self._places = process_places()
         self._in_flight: _Wait | None = None
         self._returned: _Wait | None = None
 
     @property
     def is_available(self) -> bool:
-        return self._store.can_wait
+        return self._store.can_wait and self._places.has_place_for(self)
 
     def covers(self, calls: list[Call]) -> bool:
         return self._in_flight is not None and self._in_flight.tries >= _tries(calls)
@@ -47,7 +49,8 @@ class Alarm:
     def set(self, pending: list[Call]) -> None:
         """Sends a wait unless one covers these calls. The server then ends the previous one."""
         calls = pending[:_STEPS_MAX]
-        if not calls or not self.is_available or self.covers(calls) or self._is_pausing(pending):
+        may_send = self.is_available and self._places.may_send(self)
+        if not calls or not may_send or self.covers(calls) or self._is_pausing(pending):
             return
         wait = _Wait(_tries(calls), now())
         items = [call.key._asdict() | {"number": call.entry["number"]} for call in calls]
@@ -65,9 +68,11 @@ class Alarm:
 
     def _send(self, wait: _Wait, items: list[Wire]) -> None:
         try:
+            # This thread takes the place, because a timeout can interrupt the task's thread at any line.
             # The poll that follows reports any error that lasts.
-            with suppress(MillpondError):
-                run(self._store.wait(items))
+            with self._places.request(self) as may_send, suppress(MillpondError):
+                if may_send:
+                    run(self._store.wait(items))
         finally:
             with self._lock:
                 if self._in_flight is wait:

@@ -11,7 +11,7 @@ from .._clock import now
 from .._codec import PLAIN, Coder
 from .._errors import MillpondError, TerminalError, invalid_field
 from .._http.attempt import AttemptRequests
-from .._http.connection import LONG_POLL, REQUEST_TIMEOUT, RETRY_INTERVAL, TRY_TIMEOUT, Connection
+from .._http.connection import REQUEST_TIMEOUT, RETRY_INTERVAL, TRY_TIMEOUT, Connection
 from .._operation import Operation, Sleep
 from .._options import duration, parse_duration
 from .._records import Wire, replay_of
@@ -26,6 +26,8 @@ _DEPTH_MAX = 100
 _NEWER_FIELDS = {"order", "replay", "error", "number"}
 # With its route, because every server knows the `wait` of other requests.
 _WAIT_FIELD = ":step wait"
+# Polls pause during a wait, so one that the network drops delays a signal by this and `TRY_TIMEOUT`.
+_WAIT = 10.0
 # Not an attribute, because a client can be pickled with its inline jobs.
 _inline_lock = threading.Lock()
 
@@ -100,12 +102,10 @@ class ServerSteps:
 
     def wait(self, reads: list[Wire]) -> Operation[None]:
         """Returns at the latest when one of these steps or the lease has ended, or the job has another wait."""
-        body = {"steps": [read | self._fence for read in reads], "wait": duration(LONG_POLL)}
+        body = {"steps": [read | self._fence for read in reads], "wait": duration(_WAIT)}
         path = f"{self._queue_path}:step"
         try:
-            yield from self._server.request(
-                "POST", path, body, deadline=now() + TRY_TIMEOUT, wait=LONG_POLL, retry=False
-            )
+            yield from self._server.request("POST", path, body, deadline=now() + TRY_TIMEOUT, wait=_WAIT, retry=False)
         except MillpondError as error:
             if error.code != "unknown_field":
                 raise
