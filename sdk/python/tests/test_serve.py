@@ -11,12 +11,14 @@ import threading
 from datetime import timedelta
 
 import pytest
-from serving import OTHER_SECRET, SECRET, body_of, is_farewell, signed
+from serving import OTHER_SECRET, SECRET, body_of, in_thread, is_farewell, signed
 from support import WAIT, SecuredServer, eventually, free_port, ran_once
 
 from millpond import Millpond, MillpondError, current_job, current_workflow
 from millpond._context import current_run
 from millpond._serving import drain
+from millpond._tasks.discovery import import_task_modules
+from millpond._tasks.imports import tracked_import
 from millpond._worker.watcher import Watcher
 
 WAKE = body_of("wake")
@@ -173,6 +175,27 @@ def test_a_duplicate_name_is_refused_by_every_import_after_a_failed_one(app, fla
         pytest.raises(ZeroDivisionError, app._registry.import_all_tasks)
     for _ in range(2):
         pytest.raises(MillpondError, app._registry.import_all_tasks).match("name is 'a', .* no other task")
+
+
+def test_closures_of_a_failed_import_are_replaced_whoever_repeats_it(app, flaky_shop):
+    flaky_shop(tasks="app.task(name='a')(lambda: 1); flake(); again = lambda: app.task(name='a')(lambda: 2)")
+    pytest.raises(ZeroDivisionError, app._registry.import_all_tasks)
+    pytest.raises(ZeroDivisionError, importlib.import_module, "flaky_shop.tasks")
+    pytest.raises(MillpondError, importlib.import_module("flaky_shop.tasks").again).match("no other task")
+
+
+def test_the_parent_of_a_discovered_package_repeats_its_error(flaky_shop):
+    flaky_shop(parent="make('a'); flake()")
+    for _ in range(2):
+        pytest.raises(ZeroDivisionError, import_task_modules, ["flaky_shop.parent.child"])
+
+
+def test_an_overlapping_import_keeps_what_the_other_has_left(app, flaky_shop):
+    flaky_shop(tasks="make('a'); flake()")
+    with pytest.raises(KeyError), tracked_import("flaky_shop.tasks"):
+        pytest.raises(ZeroDivisionError, in_thread(app._registry.import_all_tasks).result, WAIT)
+        raise KeyError
+    pytest.raises(ZeroDivisionError, app._registry.import_all_tasks)
 
 
 def test_a_second_serve_waits_for_the_imports_of_the_first(app, serve, gate, monkeypatch):

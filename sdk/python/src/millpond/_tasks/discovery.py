@@ -6,7 +6,7 @@ import sys
 from collections.abc import Iterator, Sequence
 
 from .._errors import invalid_field
-from .imports import import_task_module
+from .imports import import_task_module, tracked_import
 
 
 def import_task_modules(packages: Sequence[str]) -> None:
@@ -14,7 +14,10 @@ def import_task_modules(packages: Sequence[str]) -> None:
     if not packages:
         return _import_from_django_apps()
     for package in packages:
-        if not (modules := list(_task_modules(package))):
+        # Finding a package imports its parents.
+        with tracked_import(f"the parents of {package}"):
+            modules = list(_task_modules(package))
+        if not modules:
             raise invalid_field("autodiscover", package, "a package with a module or package named tasks")
         for module in modules:
             import_task_module(module)

@@ -34,14 +34,17 @@ def import_task_module(module: str) -> None:
 @contextmanager
 def tracked_import(name: str) -> Iterator[None]:
     """If the block raises, the next one with this name may replace each of its registrations once."""
-    leftovers = _leftovers.pop(name, set())
+    leftovers = _leftovers.get(name, set())
     current = _Import(replaceable=leftovers.copy(), added=set())
     token = _current.set(current)
     try:
         yield
     except BaseException:
-        _leftovers[name] = leftovers | current.added
+        # Another thread can have failed the same import meanwhile.
+        _leftovers.setdefault(name, set()).update(leftovers, current.added)
         raise
+    else:
+        _leftovers.pop(name, None)
     finally:
         _current.reset(token)
 

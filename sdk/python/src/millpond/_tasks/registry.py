@@ -381,8 +381,10 @@ def _may_replace(registration: Registration, old: object, new: object) -> bool:
 def _is_same_definition(first: Any, second: Any) -> bool:
     first = inspect.unwrap(first)
     second = inspect.unwrap(second)
-    # Closures share their code, but not their behaviour.
-    top_level = inspect.isfunction(first) and inspect.isfunction(second) and "<" not in first.__qualname__
-    return bool(
-        top_level and (first.__qualname__, inspect.getfile(first)) == (second.__qualname__, inspect.getfile(second))
-    )
+    if not (inspect.isfunction(first) and inspect.isfunction(second)):
+        return False
+    if (first.__qualname__, inspect.getfile(first)) != (second.__qualname__, inspect.getfile(second)):
+        return False
+    # The closures of one import share their code, but not their behaviour.
+    is_imported_again = first.__module__ == second.__module__ and first.__globals__ is not second.__globals__
+    return "<" not in first.__qualname__ or is_imported_again
