@@ -4,8 +4,6 @@ LISTEN ?= 127.0.0.1:8400
 DATA_DIR ?= ./data
 # The Rust target of `make dist`; by default, this machine's.
 TARGET =
-# With 1, `make dist` and `make bench` use the tuned build, which takes several times as long.
-TUNED =
 # The parts of `make test` or `make soak` to run; by default, all.
 PARTS =
 BINARY = $(or $(CARGO_TARGET_DIR),target)/release/millpond
@@ -14,7 +12,7 @@ BINARY = $(or $(CARGO_TARGET_DIR),target)/release/millpond
 
 # Builds, prints a quick start, and serves. Meanwhile packs the archives if they are out of date.
 run:
-	@scripts/build > /dev/null
+	@TUNED= scripts/build > /dev/null
 	@scripts/first-minute $(LISTEN)
 	@$(MAKE) --no-print-directory --jobs 2 run-server run-packing
 
@@ -28,9 +26,10 @@ run-packing:
 
 dist/SHA256SUMS: $(BINARY) $(shell find sdk/typescript/src sdk/typescript/scripts sdk/typescript/package.json \
 	sdk/python/src sdk/python/binary sdk/python/pyproject.toml docs llms.txt -type f ! -name '*.pyc' 2> /dev/null)
-	@scripts/dist
+	@TUNED= scripts/dist
 
 # Writes the release archive, the npm archives, the wheels and their checksums to dist/, or to dist/TARGET/.
+# TUNED=1 selects the tuned build, which takes several times as long.
 dist:
 	@scripts/dist $(TARGET)
 

@@ -78,7 +78,7 @@ export async function startMillpond(cluster, binary, sdk) {
   const database = cluster && (await createDatabase(cluster))
   const server = await startServer({ program: onSlowDisk(binary), databaseUrl: database?.url })
   async function stop() {
-    await server.stop('SIGKILL')
+    await server.stop()
     if (database) await database.drop()
     else rmSync(server.dataDir, { recursive: true })
   }
