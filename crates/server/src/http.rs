@@ -10,6 +10,7 @@ pub(crate) mod delivery;
 pub(crate) mod extract;
 pub(crate) mod idempotency;
 pub(crate) mod linger;
+pub(crate) mod long_polls;
 pub(crate) mod payloads;
 pub(crate) mod pieces;
 pub(crate) mod pool;

@@ -98,9 +98,13 @@ def test_a_run_polls_after_a_long_poll_that_returns_early(bench, monkeypatch, re
     assert settlement.result(WAIT).fields == {"output": [1]} and bench.waits == [["a"]]
 
 
-def test_an_older_server_is_asked_once_and_then_polled(bench, monkeypatch):
+DECLINED = (200, b'{"results": [], "wait_declined": true}')
+
+
+@pytest.mark.parametrize("refusal", [unknown_field("wait"), DECLINED], ids=["older", "short of connections"])
+def test_a_server_that_refuses_the_wait_is_asked_once_and_then_polled(bench, monkeypatch, refusal):
     monkeypatch.setattr("millpond._steps.suspension._REFRESH_INTERVAL", 0.01)
-    bench.response = unknown_field("wait")
+    bench.response = refusal
     handle = busy_task(bench.app, "def", "ab").enqueue()
     settlement = bench.start(handle)
     eventually(lambda: bench.waits and not bench.execution.task_run.steps.store.can_wait)

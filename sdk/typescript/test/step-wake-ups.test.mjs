@@ -109,6 +109,17 @@ for (const [fault, [untilDue, stepWaitCount]] of Object.entries(USELESS)) {
   })
 }
 
+test('a client whose step wait is declined polls for a minute, and then tries again', async () => {
+  const world = new MemoryJob()
+  world.declinesWaits = true
+  await startBusy(world, ['go'])
+  const writeCount = world.count('step')
+  await world.advance(59_500)
+  assert.deepEqual([world.count('step') - writeCount, world.count('step_wait')], [59, 1])
+  await world.advance(2000)
+  assert.equal(world.count('step_wait'), 2)
+})
+
 test('a step wait that gets no response is cancelled when the job is settled', async () => {
   const world = new MemoryJob()
   world.untilDue = never

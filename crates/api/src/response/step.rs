@@ -131,6 +131,9 @@ pub struct JobStepList {
 pub struct JobStepsStored {
     /// One result for each step, in order.
     pub results: Vec<JobStepResult>,
+    /// `true` if the server is short of connections, and has not waited. Poll for a minute before the next `wait`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait_declined: Option<bool>,
 }
 
 /// The result for one step.

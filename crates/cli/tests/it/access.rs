@@ -284,25 +284,25 @@ fn a_client_that_is_short_of_connections_gets_no_long_poll() {
     let wait = json!({ "id": id, "lease_generation": lease, "kind": "wait", "name": "approval" });
     assert_eq!(server.post("/v1/jobQueues/mail:step", &json!({ "steps": [wait] })).0, 200);
 
-    let _idle: Vec<_> = (0..75).map(|_| server.connect()).collect();
-    let read = json!({ "id": id, "lease_generation": lease, "name": "approval", "number": 0 });
-    let waits = [
-        ("POST /v1/jobQueues/mail:step".to_owned(), json!({ "steps": [read], "wait": "20s" }).to_string()),
-        (
-            "POST /v1/jobs:follow".to_owned(),
-            json!({ "jobs": [{ "queue": "mail", "id": id }], "only_results": true, "wait": "20s" })
-                .to_string(),
-        ),
-        (format!("GET /v1/jobQueues/mail/jobs/{id}?wait=20s"), String::new()),
-    ];
-    for (line, body) in waits {
+    let assert_closed = |line: &str, body: String| {
         let mut connection = server.connect();
         let head =
             format!("host: localhost\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
         write!(connection, "{line} HTTP/1.1\r\n{head}\r\n\r\n{body}").expect("it is sent");
         let response = std::io::read_to_string(connection).expect("the server closes the connection");
         assert!(response.starts_with("HTTP/1.1 200") && response.contains("connection: close"), "{response}");
-    }
+        response
+    };
+    let mut idle: Vec<_> = (0..25).map(|_| server.connect()).collect();
+    let read = json!({ "id": id, "lease_generation": lease, "name": "approval", "number": 0 });
+    let step_wait = json!({ "steps": [read], "wait": "20s" }).to_string();
+    let declined = assert_closed("POST /v1/jobQueues/mail:step", step_wait);
+    assert!(declined.contains(r#""wait_declined":true"#), "{declined}");
+
+    idle.extend((25..75).map(|_| server.connect()));
+    let follow = json!({ "jobs": [{ "queue": "mail", "id": id }], "only_results": true, "wait": "20s" });
+    assert_closed("POST /v1/jobs:follow", follow.to_string());
+    assert_closed(&format!("GET /v1/jobQueues/mail/jobs/{id}?wait=20s"), String::new());
 }
 
 #[test]

@@ -63,10 +63,9 @@ pub(super) struct Counted {
 }
 
 impl Counted {
-    /// Returns whether over three quarters of the client's allowed connections are open.
-    fn is_crowded(&self) -> bool {
+    fn usage(&self) -> Usage {
         let by_client = self.by_client.lock().unwrap_or_else(PoisonError::into_inner);
-        by_client.get(&self.client).is_some_and(|open| *open > self.most - self.most / 4)
+        Usage { open: by_client.get(&self.client).copied().unwrap_or(0), most: self.most }
     }
 }
 
@@ -75,31 +74,18 @@ tokio::task_local! {
     pub(super) static COUNTED: Option<Counted>;
 }
 
-/// Whether a request may wait for news. Each wait holds a connection, so callers must poll rather than lock out workers.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LongPoll {
-    Allowed,
-    Declined,
+/// How much of a limit on connections is in use.
+#[derive(Clone, Copy)]
+pub(crate) struct Usage {
+    pub(crate) open: usize,
+    pub(crate) most: usize,
 }
 
-impl LongPoll {
-    /// Declines a wait while the server, or the running task's client, is short of connections.
-    pub(crate) fn decide(observer: &Observer, wants_wait: bool) -> Self {
-        let is_client_crowded = || COUNTED.try_with(|own| own.as_ref().is_some_and(Counted::is_crowded));
-        if wants_wait && (observer.http.is_crowded() || is_client_crowded() == Ok(true)) {
-            Self::Declined
-        } else {
-            Self::Allowed
-        }
-    }
-
-    /// Frees the connection of a declined wait, which the client would otherwise keep for its next one.
-    pub(crate) fn finish(self, mut response: Response<Body>) -> Response<Body> {
-        if self == Self::Declined {
-            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-        }
-        response
-    }
+/// Returns whether more than `percent` of the server's limit is in use, or of that of the running task's client.
+pub(super) fn is_used_beyond(observer: &Observer, percent: usize) -> bool {
+    let client = COUNTED.try_with(|own| own.as_ref().map(Counted::usage)).ok().flatten();
+    let mut usages = observer.http.connection_usage().into_iter().chain(client);
+    usages.any(|usage| usage.open * 100 > usage.most * percent)
 }
 
 /// An excess connection that will get an error response.

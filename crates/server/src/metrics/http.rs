@@ -8,6 +8,7 @@ use millpond_runtime::histogram::{DURATION_BOUNDS, Histogram};
 
 use super::names;
 use super::text::Text;
+use crate::http::connections::Usage;
 use crate::operation::Label;
 
 /// How a request ended.
@@ -103,10 +104,11 @@ impl HttpMetrics {
         self.connections_max.store(u64::try_from(most).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Returns whether over three quarters of the allowed connections are open.
-    pub(crate) fn is_crowded(&self) -> bool {
-        let most = self.connections_max.load(Ordering::Relaxed);
-        most > 0 && self.connections.load(Ordering::Relaxed).unsigned_abs() > most - most / 4
+    /// Returns `None` if connections have no limit.
+    pub(crate) fn connection_usage(&self) -> Option<Usage> {
+        let most = usize::try_from(self.connections_max.load(Ordering::Relaxed)).ok()?;
+        let open = usize::try_from(self.connections.load(Ordering::Relaxed)).ok()?;
+        (most > 0).then_some(Usage { open, most })
     }
 
     pub(crate) fn connection_began(&self) {

@@ -819,6 +819,7 @@ export interface components {
         };
         JobStepsStored: {
             results: components["schemas"]["JobStepResult"][];
+            wait_declined?: boolean;
         };
         JobSubscription: {
             create_time: string;

@@ -15,6 +15,7 @@ export class MemoryJob {
   /** Can delay a request, or throw in place of the server. */
   before = () => {}
   untilDue = (body) => this.server.untilDue(body)
+  declinesWaits = false
   loop = { stopProgress() {}, cutOff() {}, completeWithFetch() {}, keepSlot: () => () => {}, onOutlived() {} }
   #session
   /** The jobs of the client, by their queues. */
@@ -58,7 +59,9 @@ export class MemoryJob {
     const route = body?.wait ? 'step_wait' : verb
     this.requests.push({ route, body, signal })
     await this.before(route)
-    if (route === 'step_wait') await this.untilDue(body)
-    return JSON.parse(JSON.stringify(this.server.respond(verb, body)))
+    const isDeclined = route === 'step_wait' && this.declinesWaits
+    if (route === 'step_wait' && !isDeclined) await this.untilDue(body)
+    const response = JSON.parse(JSON.stringify(this.server.respond(verb, body)))
+    return isDeclined ? { ...response, wait_declined: true } : response
   }
 }

@@ -104,11 +104,15 @@ class ServerSteps:
         """Returns at the latest when one of these steps or the lease has ended, or the job has another wait."""
         body = {"steps": [read | self._fence for read in reads], "wait": duration(_WAIT)}
         path = f"{self._queue_path}:step"
+        deadline = now() + TRY_TIMEOUT
         try:
-            yield from self._server.request("POST", path, body, deadline=now() + TRY_TIMEOUT, wait=_WAIT, retry=False)
+            reply = yield from self._server.request("POST", path, body, deadline=deadline, wait=_WAIT, retry=False)
+            is_refused = reply.get("wait_declined", False)
         except MillpondError as error:
             if error.code != "unknown_field":
                 raise
+            is_refused = True
+        if is_refused:
             self._server.newer_fields.note_refusal(_WAIT_FIELD)
 
     def call(self, body: Wire, post: Callable[[str, Wire], Operation[Wire]]) -> Operation[Wire]:

@@ -51,7 +51,9 @@ export class StepChannel {
     const path = `${jobQueuePath(queue)}:step`
     this.#countWaits(waiter, 1)
     try {
-      return (await this.#connection.request<wire.JobStepsStored>('POST', path, request)).results
+      const response = await this.#connection.request<wire.JobStepsStored>('POST', path, request)
+      if (response.wait_declined) this.#connection.server.noteLacking('step_wait')
+      return response.results
     } finally {
       this.#countWaits(waiter, -1)
     }

@@ -12,8 +12,8 @@ use super::{read, submit};
 use crate::access::reach;
 use crate::app::App;
 use crate::error::ApiError;
-use crate::http::connections::LongPoll;
 use crate::http::extract::Target;
+use crate::http::long_polls::{Awaited, LongPoll};
 use crate::request::Phases;
 use crate::routes::convert::{job_input, job_stream};
 use crate::routes::handlers::respond;
@@ -41,7 +41,7 @@ pub(crate) async fn follow(
     if !refused.is_empty() {
         return Ok(respond(&JobsFollowed { jobs: refused }));
     }
-    let long_poll = LongPoll::decide(&app.observer, wait.is_some());
+    let long_poll = LongPoll::decide(&app.observer, wait.map(|_| Awaited::News));
     let wait = wait.filter(|_| long_poll == LongPoll::Allowed).unwrap_or(Span::ZERO);
     let mut shutdown = app.shutdown.clone();
     Phases::may_wait(wait.duration());

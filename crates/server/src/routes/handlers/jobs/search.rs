@@ -28,8 +28,8 @@ use millpond_rules::time::Timestamp;
 use super::{queue_of, read, submit};
 use crate::app::App;
 use crate::error::ApiError;
-use crate::http::connections::LongPoll;
 use crate::http::extract::{Environment, Query, Target};
+use crate::http::long_polls::{Awaited, LongPoll};
 use crate::request::Phases;
 use crate::routes::convert::{evidence, job, job_input};
 use crate::routes::handlers::messages::trails_of;
@@ -89,7 +89,7 @@ pub(crate) async fn get(
         duration::parse_within(text, Duration::ZERO..=WAIT_MAX).map_err(|fault| fault.at("wait", text))
     };
     let wait = query.text("wait").map(parse).transpose()?;
-    let long_poll = LongPoll::decide(&app.observer, wait.is_some());
+    let long_poll = LongPoll::decide(&app.observer, wait.map(|_| Awaited::News));
     if let Some(wait) = wait.map(|wait| if long_poll == LongPoll::Allowed { wait } else { Duration::ZERO }) {
         let mut shutdown = app.shutdown.clone();
         Phases::may_wait(wait);

@@ -14,8 +14,8 @@ use super::work::refuse_combined_wait;
 use super::{queue_of, read, submit, submit_in_place};
 use crate::app::App;
 use crate::error::ApiError;
-use crate::http::connections::LongPoll;
 use crate::http::extract::{Query, Target};
+use crate::http::long_polls::{Awaited, LongPoll};
 use crate::request::Phases;
 use crate::routes::convert::job_input::{excluded, span};
 use crate::routes::convert::job_step;
@@ -35,7 +35,7 @@ pub(crate) async fn store(
             body.get("steps").items().iter().map(job_step::new_step).collect::<Result<_, _>>()?;
         (steps, span(body.get("wait")).filter(|wait| *wait > Span::ZERO))
     };
-    let long_poll = LongPoll::decide(&app.observer, wait.is_some());
+    let long_poll = LongPoll::decide(&app.observer, wait.map(|_| Awaited::Step));
     if let Some(wait) = wait {
         let wanted = job_step::step_wait(&steps, wait)?;
         refuse_combined_wait(wait.duration())?;
@@ -45,7 +45,8 @@ pub(crate) async fn store(
     }
     let outcomes = submit_in_place(app, target, requests::store_steps(queue_of(target)?, steps)).await?;
     let results = outcomes.into_iter().map(job_step::result).collect();
-    Ok(long_poll.finish(respond(&JobStepsStored { results })))
+    let wait_declined = (long_poll == LongPoll::Declined).then_some(true);
+    Ok(long_poll.finish(respond(&JobStepsStored { results, wait_declined })))
 }
 
 async fn wait_for_steps(app: &App, target: &Target<'_>, wanted: StepWait) -> Result<(), ApiError> {
