@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::app::App;
 use crate::error::ApiError;
+use crate::http::long_polls::usage_mark;
 use crate::metrics::http::HttpMetrics;
 use crate::regions::deferred::Deferral;
 use crate::request::Observer;
@@ -134,7 +135,10 @@ impl Peers {
                 // A request to an overdue server would probably get no response, so it waits here instead.
                 Owner::Other { id, url, is_overdue: false } if hops < HOPS_MAX => {
                     let head = envelope::head_of(&request);
-                    let mut marks = vec![(HOPS, HeaderValue::from(hops + 1))];
+                    let mut marks = vec![
+                        (HOPS, HeaderValue::from(hops + 1)),
+                        usage_mark(&self.observer, request.headers()),
+                    ];
                     marks.extend(needs_key.then_some((NEEDS_KEY, HeaderValue::from_static("true"))));
                     match self.forward(request, (id, url), marks).await {
                         Ok(response) => {

@@ -81,11 +81,11 @@ pub(crate) struct Usage {
     pub(crate) most: usize,
 }
 
-/// Returns whether more than `percent` of the server's limit is in use, or of that of the running task's client.
-pub(super) fn is_used_beyond(observer: &Observer, percent: usize) -> bool {
+/// Returns the percentage in use of the server's limit or of that of the running task's client, whichever is higher.
+pub(super) fn percent_used(observer: &Observer) -> usize {
     let client = COUNTED.try_with(|own| own.as_ref().map(Counted::usage)).ok().flatten();
-    let mut usages = observer.http.connection_usage().into_iter().chain(client);
-    usages.any(|usage| usage.open * 100 > usage.most * percent)
+    let usages = observer.http.connection_usage().into_iter().chain(client);
+    usages.map(|usage| (usage.open * 100).div_ceil(usage.most.max(1))).max().unwrap_or(0)
 }
 
 /// An excess connection that will get an error response.

@@ -25,6 +25,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use super::transport::{Connector, Transport};
 use crate::http::connection::HEAD_READ_MAX;
+use crate::http::long_polls::close_if_declined;
 use crate::http::tls::Trust;
 use crate::peers::{FORWARDED_TO, relayed};
 use crate::text::causes;
@@ -128,6 +129,7 @@ impl Forwarder {
         match result {
             Ok(mut response) => {
                 remove_hop_by_hop(response.headers_mut());
+                close_if_declined(response.headers_mut());
                 *response.version_mut() = Version::HTTP_11;
                 Ok(response.map(Body::new))
             }

@@ -84,6 +84,30 @@ fn a_forwarded_fetch_says_whether_its_worker_replays_failed_steps() {
 }
 
 #[test]
+fn a_step_wait_is_declined_if_only_the_forwarding_server_is_short_of_connections() {
+    let world = World::new();
+    let [_owner, other] = start_pair(&world.launch.clone().argument("--max-client-connections=100"));
+    let call = |target: &str, body| {
+        other.client().call("POST", &format!("/v1/jobQueues{target}"), &[], Some(&body)).expect(target)
+    };
+    call("?queue_id=q", json!({}));
+    call("/q:send", json!({"jobs": [{}]}));
+    let job = call("/q:fetch", json!({}))["jobs"][0].take();
+    let (id, lease) = (&job["id"], &job["lease_generation"]);
+    call("/q:step", json!({"steps": [{"id": id, "lease_generation": lease, "kind": "wait", "name": "go"}]}));
+    let read = json!({"id": id, "lease_generation": lease, "name": "go", "number": 0});
+    assert!(call("/q:step", json!({"steps": [read], "wait": "0.01s"}))["wait_declined"].is_null());
+
+    let _idle: Vec<_> = (0..25).map(|_| Connection::open(other.address()).expect("it listens")).collect();
+    let body = json!({"steps": [read], "wait": "20s"}).to_string();
+    let wait =
+        Request { method: "POST", target: "/v1/jobQueues/q:step", headers: &[JSON], body: body.as_bytes() };
+    let response = exchange(&other, &wait);
+    assert!(String::from_utf8_lossy(&response.body).contains(r#""wait_declined":true"#));
+    assert_eq!(response.header("connection"), Some("close"));
+}
+
+#[test]
 fn a_forwarded_request_has_only_the_rights_of_its_caller() {
     let world = World::new();
     let servers: [_; 2] = start(&keyed(&world.launch));

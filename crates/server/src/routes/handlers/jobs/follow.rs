@@ -41,7 +41,7 @@ pub(crate) async fn follow(
     if !refused.is_empty() {
         return Ok(respond(&JobsFollowed { jobs: refused }));
     }
-    let long_poll = LongPoll::decide(&app.observer, wait.map(|_| Awaited::News));
+    let long_poll = LongPoll::decide(&app.observer, &parts.headers, wait.map(|_| Awaited::News));
     let wait = wait.filter(|_| long_poll == LongPoll::Allowed).unwrap_or(Span::ZERO);
     let mut shutdown = app.shutdown.clone();
     Phases::may_wait(wait.duration());

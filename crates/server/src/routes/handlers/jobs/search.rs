@@ -89,7 +89,7 @@ pub(crate) async fn get(
         duration::parse_within(text, Duration::ZERO..=WAIT_MAX).map_err(|fault| fault.at("wait", text))
     };
     let wait = query.text("wait").map(parse).transpose()?;
-    let long_poll = LongPoll::decide(&app.observer, wait.map(|_| Awaited::News));
+    let long_poll = LongPoll::decide(&app.observer, &parts.headers, wait.map(|_| Awaited::News));
     if let Some(wait) = wait.map(|wait| if long_poll == LongPoll::Allowed { wait } else { Duration::ZERO }) {
         let mut shutdown = app.shutdown.clone();
         Phases::may_wait(wait);

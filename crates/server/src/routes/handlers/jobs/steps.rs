@@ -35,7 +35,7 @@ pub(crate) async fn store(
             body.get("steps").items().iter().map(job_step::new_step).collect::<Result<_, _>>()?;
         (steps, span(body.get("wait")).filter(|wait| *wait > Span::ZERO))
     };
-    let long_poll = LongPoll::decide(&app.observer, wait.map(|_| Awaited::Step));
+    let long_poll = LongPoll::decide(&app.observer, &parts.headers, wait.map(|_| Awaited::Step));
     if let Some(wait) = wait {
         let wanted = job_step::step_wait(&steps, wait)?;
         refuse_combined_wait(wait.duration())?;
