@@ -271,6 +271,36 @@ fn the_limits_per_client_apply_over_tcp() {
     eventually("a connection is accepted", || server.get("/healthz").0 == 200);
 }
 
+/// Sends a request, checks that it succeeds and that the server closes its connection, and returns the response.
+fn assert_closed(server: &Server, line: &str, body: String) -> String {
+    let mut connection = server.connect();
+    let head = format!("host: localhost\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
+    write!(connection, "{line} HTTP/1.1\r\n{head}\r\n\r\n{body}").expect("it is sent");
+    let response = std::io::read_to_string(connection).expect("the server closes the connection");
+    assert!(response.starts_with("HTTP/1.1 200") && response.contains("connection: close"), "{response}");
+    response
+}
+
+#[test]
+fn a_wait_is_declined_for_the_limit_of_the_region_that_forwards_it() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let region = |name: &str, arguments: &[&str]| {
+        let mut command = serve(&directory.path().join(name));
+        Server::start_by(command.env_remove("MILLPOND_ADMIN_KEY").args(["--region", name]).args(arguments))
+    };
+    let fra1 = region("fra1", &[]);
+    let peer = format!("--peer-region=fra1=http://{}", fra1.address);
+    let iad1 = region("iad1", &[&peer, "--max-client-connections=100"]);
+    fra1.run(&["job-queue", "create", "mail"]).done();
+    let id = fra1.run(&["job", "send", "mail"]).done();
+    let _idle: Vec<_> = (0..75).map(|_| iad1.connect()).collect();
+    assert_closed(
+        &iad1,
+        &format!("GET /r/fra1/v1/jobQueues/mail/jobs/{}?wait=20s", id.trim()),
+        String::new(),
+    );
+}
+
 #[test]
 fn a_client_that_is_short_of_connections_gets_no_long_poll() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -284,25 +314,16 @@ fn a_client_that_is_short_of_connections_gets_no_long_poll() {
     let wait = json!({ "id": id, "lease_generation": lease, "kind": "wait", "name": "approval" });
     assert_eq!(server.post("/v1/jobQueues/mail:step", &json!({ "steps": [wait] })).0, 200);
 
-    let assert_closed = |line: &str, body: String| {
-        let mut connection = server.connect();
-        let head =
-            format!("host: localhost\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
-        write!(connection, "{line} HTTP/1.1\r\n{head}\r\n\r\n{body}").expect("it is sent");
-        let response = std::io::read_to_string(connection).expect("the server closes the connection");
-        assert!(response.starts_with("HTTP/1.1 200") && response.contains("connection: close"), "{response}");
-        response
-    };
     let mut idle: Vec<_> = (0..25).map(|_| server.connect()).collect();
     let read = json!({ "id": id, "lease_generation": lease, "name": "approval", "number": 0 });
     let step_wait = json!({ "steps": [read], "wait": "20s" }).to_string();
-    let declined = assert_closed("POST /v1/jobQueues/mail:step", step_wait);
+    let declined = assert_closed(&server, "POST /v1/jobQueues/mail:step", step_wait);
     assert!(declined.contains(r#""wait_declined":true"#), "{declined}");
 
     idle.extend((25..75).map(|_| server.connect()));
     let follow = json!({ "jobs": [{ "queue": "mail", "id": id }], "only_results": true, "wait": "20s" });
-    assert_closed("POST /v1/jobs:follow", follow.to_string());
-    assert_closed(&format!("GET /v1/jobQueues/mail/jobs/{id}?wait=20s"), String::new());
+    assert_closed(&server, "POST /v1/jobs:follow", follow.to_string());
+    assert_closed(&server, &format!("GET /v1/jobQueues/mail/jobs/{id}?wait=20s"), String::new());
 }
 
 #[test]

@@ -19,6 +19,7 @@ use super::deferred::SEND_ID;
 use super::link::{FORWARDED_TO_REGION, Link};
 use crate::app::App;
 use crate::error::ApiError;
+use crate::http::long_polls::usage_mark;
 use crate::operation::{Permission, Protocol};
 use crate::peers::forwarder::Failure;
 use crate::peers::{self, DRAIN_FORWARDS_MAX, Served};
@@ -143,6 +144,7 @@ pub(super) async fn forward(
         headers.remove(name);
     }
     headers.extend(app.access.is_enforced().then_some((peers::NEEDS_KEY, HeaderValue::from_static("true"))));
+    headers.extend([usage_mark(&app.observer, &parts.headers)]);
     let give_up = async {
         let stopped = async {
             app.shutdown.clone().draining().await;
