@@ -1,9 +1,14 @@
 """A worker reports the steps that have been running for a second."""
 
+import asyncio
 import json
+from types import SimpleNamespace
 
 import pytest
 from support import WAIT, eventually, extend_tasks, finish, patch_worker, started, unknown_field
+
+from millpond._worker.link import Link
+from millpond._worker.reporter import Reporter
 
 SOURCE = """
     from millpond import current_workflow
@@ -101,3 +106,39 @@ def test_a_settlement_does_not_wait_for_their_report(tasks, worker, proxy):
     eventually(lambda: refused)
     finish("long")
     assert handle.result(WAIT) == "long"
+
+
+def test_four_jobs_at_a_time_report_only_steps_and_delay_no_other_report():
+    async def main():
+        link = Link(SimpleNamespace())
+        posted = []
+        responds = asyncio.Event()
+
+        async def post(_, body):
+            posted.append(body["id"])
+            if "progress" not in body:
+                await responds.wait()
+            return {}
+
+        async def until_posted(count):
+            while len(posted) < count:
+                await asyncio.sleep(0.001)
+
+        link.post = post
+        reporters = [Reporter(link, "q", {"id": number}) for number in range(10)]
+        for reporter in reporters:
+            reporter.add("running_steps", [("long", 1, 0)])
+        await until_posted(4)
+        reporters[9].add("progress", 1)
+        await reporters[9].flush()
+        assert posted == [0, 1, 2, 3, 9]
+        responds.set()
+        await until_posted(10)
+        assert posted[5:] == [4, 5, 6, 7, 8]
+        await link.close()
+        assert link.crash is None
+        for _ in range(4):
+            await link.step_reports.acquire()
+        assert link.step_reports.locked()
+
+    asyncio.run(asyncio.wait_for(main(), WAIT))

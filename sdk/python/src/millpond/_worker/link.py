@@ -24,6 +24,7 @@ _BYTES_PER_SECOND_MIN = 100_000
 # A takeover by another server is not worth a warning.
 _WARN_AFTER = 2.0
 _WARNING_INTERVAL = 30.0
+_STEP_REPORTS_MAX = 4
 
 
 class Link:
@@ -35,6 +36,8 @@ class Link:
         self.outage = Streak()
         self.posted_at = now()
         """When the latest fetch, watch, heartbeat or settlement was tried."""
+        self.step_reports = asyncio.Semaphore(_STEP_REPORTS_MAX)
+        """Bounds the reports of running steps. Those of jobs that start together would each open a connection."""
         self._server = server
         self._tasks: set[asyncio.Task[None]] = set()
         self._warn_at: float | None = None

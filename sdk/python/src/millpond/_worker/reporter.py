@@ -3,7 +3,8 @@
 import asyncio
 import functools
 from collections import deque
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 from .._attempt.state import add_warning
@@ -41,6 +42,7 @@ class Reporter:
         self._steps: list[Any] = []
         """The name, occurrence and start of each running step. No flush waits for them."""
         self._has_unsent_steps = False
+        self._turn: asyncio.Task[bool] | None = None
         self._has_streams = True
         self._is_stream_full = False
         self._unsent_gaps: list[Wire] = []
@@ -84,6 +86,8 @@ class Reporter:
             while len(self._lines) > _LINES_MAX or self._characters > _CHARACTERS_MAX:
                 self._characters -= len(self._lines.popleft())
                 self._fields["dropped_count"] = self._fields.get("dropped_count", 0) + 1
+        if self._turn:
+            self._turn.cancel()
         self._start_sending()
 
     def drop_steps(self) -> None:
@@ -117,11 +121,12 @@ class Reporter:
 
     async def _send_all(self) -> None:
         while self._has_unsent or self._has_unsent_steps:
-            stored = self._stored
-            has_overflowed = self._chunks.has_overflowed
-            reports = self._take_reports()
-            for report in reports:
-                await self._store(report)
+            async with self._in_turn():
+                stored = self._stored
+                has_overflowed = self._chunks.has_overflowed
+                reports = self._take_reports()
+                for report in reports:
+                    await self._store(report)
             # If the buffered chunks have filled the stream, the rest would have been dropped anyway.
             if has_overflowed and self._has_streams and not self._is_stream_full:
                 self._warn_of_gap("its buffer is full")
@@ -130,6 +135,21 @@ class Reporter:
                 await _wait(self._ending, _CHUNK_INTERVAL)
             await _wait(self._urgent, _INTERVAL)
         self._is_sending = False
+
+    @asynccontextmanager
+    async def _in_turn(self) -> AsyncIterator[None]:
+        """Lets a report of running steps alone wait for those of other jobs, until the task adds something to it."""
+        if self._has_unsent:
+            yield
+            return
+        turn = asyncio.create_task(self._link.step_reports.acquire())
+        self._turn = turn
+        try:
+            await asyncio.wait([turn])
+            yield
+        finally:
+            if not turn.cancel() and not turn.cancelled():
+                self._link.step_reports.release()
 
     def _take_reports(self) -> list[Wire]:
         reports: list[Wire] = [{"chunks": page} for page in self._chunks.take()] or [{}]
