@@ -9,6 +9,7 @@ import { parseArgs } from 'node:util'
 
 import { CONFIG_FILES, configFiles } from './app/config/files.js'
 import { devDatabase, findDevSocket } from './app/dev-socket.js'
+import { restartIfParking } from './app/host/release-pages.js'
 import { binaryPath } from './attached/binary.js'
 import { messageOf } from './base/errors.js'
 
@@ -122,6 +123,7 @@ async function run(all: string[]): Promise<number> {
     case 'dev':
       return hasCommand(args) ? runCli(all) : (await import('./app/dev.js')).main(args)
     case 'host':
+      restartIfParking(args)
       await useDevServer(args)
       return (await import('./app/host/main.js')).main(args)
     case 'import-pg-boss':

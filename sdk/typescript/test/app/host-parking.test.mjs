@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { rmSync } from 'node:fs'
+import { readFileSync, rmSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
@@ -184,6 +184,17 @@ describe('a parked app', { concurrency: 4 }, () => {
     await parked(await second.url())
     second.child.kill('SIGTERM')
     assert.equal(await second.exited, 0)
+  })
+
+  test('has a Node that returns the pages of its threads, in the process that was started', async (t) => {
+    const app = await newApp(t)
+    await deploy(app)
+    const hasFlag = async (args) => {
+      const { child, url } = app.spawn({ args })
+      assert.equal(await body(await url()), 'v1')
+      return readFileSync(`/proc/${child.pid}/cmdline`, 'utf8').includes('--no-memory-pool-share-memory-on-teardown')
+    }
+    assert.deepEqual([await hasFlag(['--park-after=1h']), await hasFlag([])], [true, false])
   })
 
   test('stays loaded for a stream, waitUntil work, a batch and a cron run', async (t) => {

@@ -1,0 +1,18 @@
+/**
+ * V8 keeps the pages of an ended thread for the next one, so parking would free little. The flag that returns them works
+ * only on Node's command line.
+ */
+
+import { spawnSync } from 'node:child_process'
+
+const FLAG = '--no-memory-pool-share-memory-on-teardown'
+
+/** Replaces this process with one that has the flag, if `args` ask for parking. It keeps its ID and its standard streams. */
+export function restartIfParking(args: string[]): void {
+  const { execArgv, execPath, argv } = process
+  if (!args.some((argument) => /^--park-after(=|$)/.test(argument)) || execArgv.includes(FLAG)) return
+  // A restart would close the channel to a parent such as PM2.
+  if (process.channel) return
+  const isKnown = spawnSync(execPath, [FLAG, '--eval', ''], { env: {}, stdio: 'ignore' }).status === 0
+  if (isKnown) process.execve?.(execPath, [execPath, FLAG, ...execArgv, ...argv.slice(1)])
+}
