@@ -112,6 +112,14 @@ impl Jobs {
         .await
     }
 
+    /// Returns the target once it rests in this state. A call that is due begins some time after its cause.
+    async fn target_resting_as(&self, state: &str) -> Value {
+        eventually_async(state, async || {
+            Some(self.resting_target().await).filter(|own| own["state"] == state)
+        })
+        .await
+    }
+
     /// Sends a watch of worker 1 that names these calls.
     async fn serve(&self, calls: &[&str], wait: &str) -> Value {
         let queues = json!([{ "queue": "q" }]);
@@ -160,7 +168,7 @@ impl Jobs {
         self.set_target(json!({ "name": "shop", "url": function.url, "headers": headers, "secret": SECRET }))
             .await
             .ok();
-        assert_eq!(self.resting_target().await["state"], "ready");
+        self.target_resting_as("ready").await;
     }
 }
 
@@ -381,7 +389,7 @@ async fn one_missed_job_is_no_failure_and_a_failure_ends_once_no_job_needs_a_cal
     let _waker = jobs.waker();
     jobs.declare_target(&function).await;
     let id = jobs.send(json!({})).await;
-    let target = jobs.resting_target().await;
+    let target = jobs.target_resting_as("failing").await;
     assert_eq!((&target["call_count"], &target["failure"]["count"]), (&json!(3), &json!(1)));
     assert!(jobs.settle("cancel", &id).await);
     jobs.pass(60).await;
@@ -397,7 +405,7 @@ async fn a_function_that_declares_its_tasks_elsewhere_is_failing() {
     let _waker = jobs.waker();
     function.behave(Behaviour::Lists(json!([{ "queue": "elsewhere" }])));
     jobs.set_target(json!({ "name": "shop", "url": function.url })).await.ok();
-    let failure = jobs.resting_target().await["failure"].take();
+    let failure = jobs.target_resting_as("failing").await["failure"].take();
     assert!(failure["message"].as_str().is_some_and(|text| text.contains("MILLPOND_URL")), "{failure}");
 }
 
@@ -484,7 +492,8 @@ async fn a_problem_with_one_queue_delays_no_call_for_another() {
     function.behave(Behaviour::Lists(json!([{ "queue": "q", "problem": problem }, { "queue": "other" }])));
     jobs.declare_target(&function).await;
     jobs.send(json!({})).await;
-    assert_eq!(jobs.resting_target().await["failure"]["message"], "it cannot work q: no slot, key=[hidden]");
+    let target = jobs.target_resting_as("failing").await;
+    assert_eq!(target["failure"]["message"], "it cannot work q: no slot, key=[hidden]");
     assert_eq!(jobs.why().await, "wake_target_failing");
     function.behave(Behaviour::Hangs);
     jobs.call_on("other", "send", json!({ "jobs": [{}] })).await.ok();
