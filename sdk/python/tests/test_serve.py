@@ -135,6 +135,7 @@ def flaky_shop(app, tmp_path, monkeypatch):
         importlib.invalidate_caches()
 
     yield write
+    app._registry.undiscovered.clear()
     for name in [name for name in sys.modules if name.startswith("flaky_shop")]:
         del sys.modules[name]
 

@@ -54,7 +54,19 @@ def test_a_busy_run_is_woken_for_each_wait(bench, no_polls, style):
     assert bench.waits == [["a"], ["b"], ["c"]]
 
 
-def test_a_further_wait_replaces_the_long_poll(bench, no_polls):
+def test_a_further_wait_replaces_the_long_poll(bench, proxy, no_polls, request):
+    record = proxy.before
+    has_ended = threading.Event()
+    request.addfinalizer(has_ended.set)
+
+    def hold_the_first(path, body):
+        """It could otherwise reach the server after the second, and end that."""
+        record(path, body)
+        if b'"wait":' in body and b'"b"' not in body:
+            has_ended.wait(WAIT)
+
+    proxy.before = hold_the_first
+
     @bench.app.task
     async def task():
         job = current_job()

@@ -104,12 +104,12 @@ class OwnHost(Host):
         """First times out the tasks that no call has enough time for, which would otherwise restart without end."""
         for number, slot in self.slots.items():
             attempts = self._threads.attempts_of(number)
-            if not (attempts and slot.has_started and slot.lease.is_open and not slot.verdict):
+            if not (attempts and slot.lease.is_open and not slot.verdict):
                 continue
             self._stopping.pop(number, None)
             if attempts[0].step_clock.is_storing:
                 self._cut_while_storing.add(slot.lease)
-            elif self._limit.can_never_fit(attempts[0]):
+            elif slot.has_started and self._limit.can_never_fit(attempts[0]):
                 for attempt in attempts:
                     attempt.set_deadline(now())
                 self._time_out(number, self._timeout_message)
