@@ -189,12 +189,13 @@ describe('a parked app', { concurrency: 4 }, () => {
   test('has a Node that returns the pages of its threads, in the process that was started', async (t) => {
     const app = await newApp(t)
     await deploy(app)
-    const hasFlag = async (args) => {
-      const { child, url } = app.spawn({ args })
+    const hasFlag = async (args, env) => {
+      const { child, url } = app.spawn({ args, env })
       assert.equal(await body(await url()), 'v1')
       return readFileSync(`/proc/${child.pid}/cmdline`, 'utf8').includes('--no-memory-pool-share-memory-on-teardown')
     }
     assert.deepEqual([await hasFlag(['--park-after=1h']), await hasFlag([])], [true, false])
+    assert.equal(await hasFlag(['--park-after=1h'], { KEY_FILE: '/dev/fd/3' }), false)
   })
 
   test('stays loaded for a stream, waitUntil work, a batch and a cron run', async (t) => {

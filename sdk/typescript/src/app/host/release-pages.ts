@@ -11,8 +11,17 @@ const FLAG = '--no-memory-pool-share-memory-on-teardown'
 export function restartIfParking(args: string[]): void {
   const { execArgv, execPath, argv } = process
   if (!args.some((argument) => /^--park-after(=|$)/.test(argument)) || execArgv.includes(FLAG)) return
-  // A restart would close the channel to a parent such as PM2.
-  if (process.channel) return
-  const isKnown = spawnSync(execPath, [FLAG, '--eval', ''], { env: {}, stdio: 'ignore' }).status === 0
-  if (isKnown) process.execve?.(execPath, [execPath, FLAG, ...execArgv, ...argv.slice(1)])
+  if (usesInheritedDescriptor()) return
+  try {
+    const isKnown = spawnSync(execPath, [FLAG, '--eval', ''], { env: {}, stdio: 'ignore' }).status === 0
+    if (isKnown) process.execve?.(execPath, [execPath, FLAG, ...execArgv, ...argv.slice(1)])
+  } catch {
+    // Windows and Node's permission model allow no restart, and the host works without it.
+  }
+}
+
+/** A restart closes the channel to a parent such as PM2, and a file such as `/dev/fd/3`. */
+function usesInheritedDescriptor(): boolean {
+  const settings = [...process.execArgv, ...process.argv, ...Object.values(process.env)]
+  return process.channel !== undefined || settings.some((text) => /\/(dev|proc\/self)\/fd\//.test(text ?? ''))
 }
