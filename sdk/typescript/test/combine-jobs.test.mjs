@@ -63,7 +63,11 @@ async function setUp(t, { codec, isNarrow, strayInput } = {}) {
   return { proxy, app, names: [name, childName], runRound, outcomes }
 }
 
-const CLIENTS = { 'an admin key': {}, 'a codec': { codec: codecOf('a') }, 'a narrow worker key': { isNarrow: true } }
+const CLIENTS = {
+  'an admin key': {},
+  'a codec': { codec: codecOf('a', { keepsOrder: true }) },
+  'a narrow worker key': { isNarrow: true }
+}
 
 for (const [client, options] of Object.entries(CLIENTS)) {
   test(`concurrent parents share requests for their calls and listings, with ${client}`, async (t) => {

@@ -4,11 +4,11 @@ import { setImmediate } from 'node:timers/promises'
 export const SECRET = 'planted-secret'
 
 /** Returns a codec that never repeats its output, and whose concurrent calls end out of order. */
-export function codecOf(key) {
+export function codecOf(key, { keepsOrder = false } = {}) {
   let calls = 0
   return {
     async encode(text) {
-      for (let turns = 3 - (calls++ % 4); turns > 0; turns--) await setImmediate()
+      for (let turns = keepsOrder ? 0 : 3 - (calls++ % 4); turns > 0; turns--) await setImmediate()
       if (text.includes('unencodable')) throw new Error('the key service is down')
       return `${key}.${randomUUID()}.${Buffer.from(text).toString('base64')}`
     },

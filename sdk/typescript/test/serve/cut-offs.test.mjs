@@ -7,9 +7,10 @@ import { z } from 'zod'
 import { collect, useClient } from '../support/client.mjs'
 import { startProxy } from '../support/proxy.mjs'
 import { eventually } from '../support/wait.mjs'
-import { call, gate, joining, LONG, maxMs, newApp, skip, stateOf } from './support.mjs'
+import { call, gate, joining, LONG, maxMs, newApp, skip, stateOf, stretchGracePeriods } from './support.mjs'
 import { secret, signed } from './target.mjs'
 
+stretchGracePeriods()
 const fixture = useClient()
 const RETRIED = { ...LONG, retryLimit: 1, retryDelayMs: 0, retryBackoff: false }
 

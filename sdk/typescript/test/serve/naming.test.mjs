@@ -6,14 +6,18 @@ import { test } from 'node:test'
 import { useClient } from '../support/client.mjs'
 import { startProxy } from '../support/proxy.mjs'
 import { eventually } from '../support/wait.mjs'
-import { call, gate, joining, LONG, maxMs, newApp, skip, stateOf } from './support.mjs'
+import { call, gate, joining, LONG, maxMs, newApp, skip, stateOf, stretchGracePeriods } from './support.mjs'
 import { secret } from './target.mjs'
 
+stretchGracePeriods()
 const fixture = useClient()
 
 const namesOf = ({ body }) => JSON.parse(body).wake_calls?.join() ?? ''
 const isWatch = ({ verbs }) => verbs.includes('watch')
 const isFetch = ({ verbs }) => verbs.includes('fetch')
+/** Returns them in the order of sending, since they use several connections. */
+const watchesOf = (proxy) => proxy.requests.filter(isWatch).sort((a, b) => numberOf(a) - numberOf(b))
+const numberOf = ({ body }) => JSON.parse(body).number
 
 /** Returns a function with one job, which runs until `finish` opens. `named` lists each change of the watch's calls. */
 async function withJob(t, name) {
@@ -23,8 +27,7 @@ async function withJob(t, name) {
   app.task(name, LONG, () => (started.open(), finish))
   const handle = await fixture.millpond.task(name, LONG).enqueue()
   const named = () =>
-    proxy.requests
-      .filter(isWatch)
+    watchesOf(proxy)
       .map(namesOf)
       .filter((names, index, all) => names !== all[index - 1])
   const untilNamed = (names) => eventually(`the watch names ${names}`, () => named().at(-1) === names)
@@ -44,7 +47,7 @@ test('the first request names the call, and is repeated until it succeeds', asyn
   for (const { wake_calls, wait, queues, cancellations_after } of [first, second])
     assert.deepEqual([wake_calls, wait, queues, cancellations_after], [['a'], '0s', [], 0])
   assert.deepEqual(named(), ['a', ''])
-  const farewell = JSON.parse(proxy.requests.at(-1).body)
+  const farewell = JSON.parse(watchesOf(proxy).at(-1).body)
   assert.deepEqual([farewell.queues, 'wake_calls' in farewell], [[], false])
   assert.equal(JSON.parse(proxy.requests.find(isFetch).body).worker.id, first.worker.id)
 })

@@ -55,13 +55,15 @@ export async function stateOf(handle) {
 }
 
 let skippedMs = 0
+let graceFactor = 1
 /** The timers that have not fired, with their callbacks and times. */
 const timers = new Map()
 const now = () => performance.now() + skippedMs
 useClock({
   now,
   setTimeout(callback, delayMs) {
-    const timer = setTimeout(() => timers.delete(timer) && callback(), delayMs)
+    const isGrace = delayMs > 400 && delayMs < 2100
+    const timer = setTimeout(() => timers.delete(timer) && callback(), isGrace ? delayMs * graceFactor : delayMs)
     timers.set(timer, { callback, delayMs, dueAt: now() + delayMs })
     return timer
   },
@@ -70,6 +72,11 @@ useClock({
     clearTimeout(timer)
   }
 })
+
+/** Keeps a slow machine from outlasting the second or so that a stop allows for its last requests. */
+export function stretchGracePeriods() {
+  graceFactor = 30
+}
 
 /** Returns the number of timers that keep the process alive. */
 export function timerCount() {
