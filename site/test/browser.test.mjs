@@ -10,7 +10,7 @@ import { after, test } from 'node:test'
 import { chromium } from 'playwright-core'
 import sirv from 'sirv'
 
-import { DEADLINE_MS } from '../../sdk/typescript/test/support/wait.mjs'
+import { DEADLINE_MS, eventually } from '../../sdk/typescript/test/support/wait.mjs'
 import { HTML } from './site.mjs'
 
 const DESKTOP = { viewport: { width: 1280, height: 800 } }
@@ -79,23 +79,30 @@ test('search puts a guide first, finds an option of each SDK, and leads to its p
   await page.locator('.md-search__button').click()
   const dialog = page.getByRole('dialog', { name: 'Search' })
   const result = (option) => dialog.locator('a', { hasText: option }).first()
+  /** The results of the previous query stay until the new ones arrive, and get the new query in their addresses. */
+  async function search(word, expected, isRight) {
+    await dialog.getByRole('combobox').fill(word)
+    const results = dialog.locator(`a[href*="?h=${word}"]`)
+    await eventually(`${expected} in the results for ${word}`, async () => {
+      const addresses = await results.evaluateAll((links) => links.map((link) => link.href))
+      return isRight(addresses.map((address) => new URL(address)))
+    })
+  }
   for (const [word, guide] of [
     ['retry', 'retry-with-backoff'],
     ['schedule', 'schedule-jobs'],
     ['cancel', 'cancel-jobs'],
     ['priority', 'set-priorities']
   ]) {
-    await dialog.getByRole('combobox').fill(word)
-    // The address of each result has the query, so those of the previous one do not match.
-    const results = dialog.locator(`a[href*="?h=${word}"]`)
-    await results.first().waitFor()
-    const addresses = await results.evaluateAll((links) => links.map((link) => link.pathname))
-    const before = addresses.slice(0, addresses.indexOf(`${PREFIX}/guides/${guide}/`) + 1)
-    assert.ok(before.length > 0 && before.every((address) => address.startsWith(`${PREFIX}/guides/`)), addresses.join())
+    await search(word, `only guides precede ${guide}`, (addresses) => {
+      const before = addresses.slice(
+        0,
+        addresses.findIndex((each) => each.pathname === `${PREFIX}/guides/${guide}/`) + 1
+      )
+      return before.length > 0 && before.every(({ pathname }) => pathname.startsWith(`${PREFIX}/guides/`))
+    })
   }
-  await dialog.getByRole('combobox').fill('retry_limit')
-  const first = dialog.locator('a[href*="?h=retry_limit"]').first()
-  assert.match(await first.getAttribute('href'), /\/api\/python\/.*\.retry_limit$/)
+  await search('retry_limit', 'the option is first', ([first]) => /\/api\/python\/.*\.retry_limit$/.test(first?.href))
   for (const option of ['cron', 'retry_factor_permille', 'deleteFailedAfterMs']) {
     await dialog.getByRole('combobox').fill(option)
     await result(option).waitFor()
