@@ -15,7 +15,7 @@ use tokio::process::Command;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{Instant, sleep};
 
-use super::terminal::Terminal;
+use super::terminal::{Opened, Terminal};
 use crate::commands::work::groups::Groups;
 use crate::commands::work::watchdog::Watchdog;
 use crate::output::notice;
@@ -99,12 +99,13 @@ impl Signals {
 pub(super) async fn run(words: &[OsString], mut signals: Signals) -> anyhow::Result<ExitCode> {
     let (program, arguments) = words.split_first().context("there is no command")?;
     let _watchdog = Watchdog::start().context("cannot start the watchdog")?;
+    let opened = Opened::new();
     let child = Command::new(program).args(arguments).process_group(0).spawn();
     let mut child = child.with_context(|| format!("cannot run {}", program.display()))?;
     let mut groups = Groups::of(&child);
     let own =
         child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)).context("it has no process ID")?;
-    let mut terminal = Terminal::open(own);
+    let mut terminal = opened.map(|opened| opened.share_with(own));
     let status = loop {
         tokio::select! {
             biased;

@@ -29,6 +29,39 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// How long the SIGCONT that has ended a stop can take to be reported.
 const CONTINUED_WITHIN: Duration = Duration::from_secs(1);
 
+/// The controlling terminal before the command has started. From here on, a Ctrl-Z waits until it can be passed on.
+pub(super) struct Opened {
+    device: OwnedFd,
+    witness: Option<Child>,
+    children: unix::Signal,
+    suspensions: unix::Signal,
+}
+
+impl Opened {
+    /// Returns `None` if this process has no controlling terminal.
+    pub(super) fn new() -> Option<Self> {
+        let device = open("/dev/tty", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty()).ok()?;
+        let witness = start_witness().ok();
+        let children = unix::signal(SignalKind::child()).ok()?;
+        let suspensions = unix::signal(SignalKind::from_raw(Signal::TSTP.as_raw())).ok()?;
+        Some(Self { device, witness, children, suspensions })
+    }
+
+    pub(super) fn share_with(self, command: Pid) -> Terminal {
+        let Self { device, witness, children, suspensions } = self;
+        let place = Place::Outside;
+        Terminal { device, command, is_wanted: false, modes: None, witness, place, children, suspensions }
+    }
+}
+
+/// Where the witness is, relative to the command's group.
+#[derive(PartialEq)]
+enum Place {
+    Outside,
+    Joining,
+    Inside,
+}
+
 /// The controlling terminal. Dropping this takes it back from the command.
 pub(super) struct Terminal {
     device: OwnedFd,
@@ -40,19 +73,12 @@ pub(super) struct Terminal {
     modes: Option<Termios>,
     /// An idle process in the command's group, which shows the terminal's signals although the command may handle them.
     witness: Option<Child>,
+    place: Place,
     children: unix::Signal,
     suspensions: unix::Signal,
 }
 
 impl Terminal {
-    /// Returns `None` if this process has no controlling terminal.
-    pub(super) fn open(command: Pid) -> Option<Self> {
-        let device = open("/dev/tty", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty()).ok()?;
-        let children = unix::signal(SignalKind::child()).ok()?;
-        let suspensions = unix::signal(SignalKind::from_raw(Signal::TSTP.as_raw())).ok()?;
-        Some(Self { device, command, is_wanted: false, modes: None, witness: None, children, suspensions })
-    }
-
     /// Keeps the terminal with the command, and returns the next SIGINT or SIGHUP that it has sent there.
     pub(super) async fn signalled(&mut self) -> Signal {
         loop {
@@ -63,9 +89,11 @@ impl Terminal {
                 }
             }
             if self.witness.is_none() {
-                self.witness = start_witness(self.command).await.ok();
+                self.witness = start_witness().ok();
+                self.place = Place::Outside;
             }
             self.follow_stop().await;
+            self.place_witness().await;
             self.lend();
             tokio::select! {
                 _ = self.children.recv() => {}
@@ -87,6 +115,28 @@ impl Terminal {
         let _ = timeout(wait, witness.wait()).await;
         let _ = witness.start_kill();
         self.signal_that_ended(witness.wait().await.ok()?)
+    }
+
+    /// Takes the witness a step towards the command's group. It joins by itself, since a stop before its `exec` would
+    /// block this process.
+    async fn place_witness(&mut self) {
+        match self.place {
+            Place::Outside => {
+                let Some(input) = self.witness.as_mut().and_then(|witness| witness.stdin.as_mut()) else {
+                    return;
+                };
+                // A failure means that it has ended, and it is replaced.
+                let _ = input.write_all(format!("={}\n", self.command).as_bytes()).await;
+                self.place = Place::Joining;
+            }
+            Place::Joining if self.witness_id().is_some_and(|id| getpgid(Some(id)) == Ok(self.command)) => {
+                self.place = Place::Inside;
+                // The group may have been stopped before the witness could show it. The witness must not continue it:
+                // it may start only after a Ctrl-Z, which it would undo.
+                self.resume();
+            }
+            Place::Joining | Place::Inside => {}
+        }
     }
 
     /// Stops this process's group if the terminal has stopped the command, and afterwards continues the command.
@@ -132,7 +182,7 @@ impl Terminal {
 
     /// Does nothing while this process's job is in the background. A failure means that the command has just ended.
     fn lend(&mut self) {
-        let is_watched = self.witness_id().is_none_or(|witness| getpgid(Some(witness)) == Ok(self.command));
+        let is_watched = self.witness.is_none() || self.place == Place::Inside;
         if self.is_wanted && is_watched && self.is_held_by(getpgrp()) {
             self.modes = self.modes.take().or_else(|| tcgetattr(&self.device).ok());
             let _ = tcsetpgrp(&self.device, self.command);
@@ -174,11 +224,9 @@ fn new_stop(child: Pid) -> Option<Signal> {
     Signal::from_named_raw(status.stopping_signal()?)
 }
 
-/// Starts a watchdog that has nothing to watch. It joins the group itself, since a stop before its `exec` would block this.
-async fn start_witness(group: Pid) -> io::Result<Child> {
-    let mut witness = Command::from(watchdog::command()?).spawn()?;
-    let input = witness.stdin.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
-    input.write_all(format!("={group}\n").as_bytes()).await.map(|()| witness)
+/// Starts a watchdog that has nothing to watch.
+fn start_witness() -> io::Result<Child> {
+    Command::from(watchdog::command()?).spawn()
 }
 
 /// Runs a function that changes the terminal from the background, which would otherwise stop this process.

@@ -322,7 +322,7 @@ fn the_command_of_dev_is_not_stopped_for_ever_after_its_launcher_has_gone() {
 fn dev_leaves_the_terminal_to_a_sibling_and_suspends_its_command() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let launcher =
-        "millpond dev --listen 127.0.0.1:0 -- sh -c 'echo $$ > id; echo begun; exec sleep 600' < /dev/tty &
+        "millpond dev --listen 127.0.0.1:0 -- sh -c 'echo $$ $PPID > ids; echo begun; exec sleep 600' < /dev/tty &
         while read line; do echo \"sibling got $line.\"; done; kill $!; wait; echo ended";
     std::fs::write(directory.path().join("launcher.sh"), launcher).expect("it can be written");
     let mut terminal = Terminal::open(directory.path(), "");
@@ -332,7 +332,9 @@ fn dev_leaves_the_terminal_to_a_sibling_and_suspends_its_command() {
     terminal.wait_for("sibling got key.");
     terminal.key("C-z");
     terminal.wait_for("Stopped");
-    terminal.run("until grep -q 'State:.T' /proc/$(cat id)/status; do sleep 0.05; done");
+    // The shell waits only for the launcher. The command and `millpond dev` stop after it.
+    terminal
+        .run("for id in $(cat ids); do until grep -q 'State:.T' /proc/$id/status; do sleep 0.05; done; done");
     terminal.line("fg");
     terminal.line("more");
     terminal.wait_for("sibling got more.");

@@ -12,7 +12,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rustix::process::{Pid, Signal, kill_process_group, setpgid};
+use rustix::process::{Pid, setpgid};
 
 use super::groups::{Groups, parse_id};
 
@@ -88,8 +88,7 @@ pub(crate) fn run() -> ExitCode {
         } else if let Some(group) = line.strip_prefix('-').and_then(parse_id) {
             running.remove(&group);
         } else if let Some(group) = line.strip_prefix('=').and_then(parse_id) {
-            // The group may have been stopped before this process could show it.
-            let _ = setpgid(None, Some(group)).and_then(|()| kill_process_group(group, Signal::CONT));
+            let _ = setpgid(None, Some(group));
         }
     }
     // There is no grace period, because the leases are no longer extended and a payload may have been cut short.
