@@ -1,5 +1,5 @@
-// Runs one test file, without the top-level tests that further arguments name, and prints its output. Appends a line of
-// JSON to the report for each test: [name, outcome, cause].
+// Runs one test file, without the tests that further arguments name, and prints its output. Appends a line of JSON to the
+// report for each test: [name, outcome, cause].
 
 import { appendFileSync } from 'node:fs'
 import { pipeline } from 'node:stream/promises'
@@ -20,7 +20,8 @@ function record({ name, nesting, skip, details }, outcome) {
   appendFileSync(report, `${JSON.stringify([fullName, skip ? 'skipped' : outcome, cause])}\n`)
 }
 
-const testSkipPatterns = leftOut.map((name) => new RegExp(`^${RegExp.escape(name)}$`))
+// Node joins the names of a suite and its test with a space.
+const testSkipPatterns = leftOut.map((name) => new RegExp(`^${RegExp.escape(name.replaceAll(' > ', ' '))}$`))
 const events = run({ files: [file], testSkipPatterns })
 events.on('test:start', ({ name, nesting }) => (enclosing[nesting] = name))
 events.on('test:pass', (test) => record(test, 'passed'))
