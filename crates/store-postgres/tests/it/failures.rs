@@ -36,6 +36,26 @@ pub(crate) fn wait_for(cluster: &Cluster, condition: &str) {
     });
 }
 
+/// Makes commits wait for a standby that does not exist. A session shows the setting before the checkpointer has put it
+/// into effect, so this commits until a commit waits.
+fn require_absent_standby(cluster: &Cluster) {
+    sql(cluster, "alter system set synchronous_standby_names = 'nobody'");
+    sql(cluster, "select pg_reload_conf()");
+    let probe = "comment on database postgres is 'probed'";
+    let waits = "from pg_stat_activity where wait_event = 'SyncRep' and query like 'comment %'";
+    let cancel = format!("select pg_cancel_backend(pid) {waits}");
+    eventually("a commit waits for the standby", || {
+        std::thread::scope(|scope| {
+            let probing = scope.spawn(|| sql(cluster, probe));
+            let mut has_waited = false;
+            while !probing.is_finished() {
+                has_waited |= !sql(cluster, &cancel).is_empty();
+            }
+            has_waited
+        })
+    });
+}
+
 /// Retries while the database or the ownership lease is unavailable.
 pub(crate) fn retry_while_unavailable<T>(
     mut work: impl FnMut() -> Result<T, StoreError>,
@@ -213,9 +233,7 @@ fn a_connection_lost_after_a_commit_resolves_as_happened() {
     let mut owner = Owner::open_named(&factory, ENVIRONMENT);
     assert!(commit(&mut owner).expect("it works"));
     // With a standby that never confirms, the commit completes locally but is not acknowledged.
-    sql(&cluster, "alter system set synchronous_standby_names = 'nobody'");
-    sql(&cluster, "select pg_reload_conf()");
-    wait_for(&cluster, "current_setting('synchronous_standby_names') = 'nobody'");
+    require_absent_standby(&cluster);
     let changes = sending(owner.commit + 1);
     let resolution = std::thread::scope(|scope| {
         let store = &mut owner.store;
@@ -244,9 +262,7 @@ fn a_commit_that_no_standby_has_stays_unknown() {
     let factory = factory(&cluster.url(DATABASE));
     let mut owner = Owner::open_named(&factory, ENVIRONMENT);
     assert!(commit(&mut owner).expect("it works"));
-    sql(&cluster, "alter system set synchronous_standby_names = 'nobody'");
-    sql(&cluster, "select pg_reload_conf()");
-    wait_for(&cluster, "current_setting('synchronous_standby_names') = 'nobody'");
+    require_absent_standby(&cluster);
     let changes = sending(owner.commit + 1);
     let give_up = |query: &str| {
         let waits = format!("from pg_stat_activity where wait_event = 'SyncRep' and query like '{query}'");
@@ -298,9 +314,7 @@ fn a_resolve_whose_response_is_lost_is_not_mistaken_for_the_commit() {
         sql(&cluster, "select pg_terminate_backend(pid, 5000) from pg_locks where not granted");
         wait_for(&cluster, waits);
         // `resolve` claims the number, and waits for a standby that never confirms.
-        sql(&cluster, "alter system set synchronous_standby_names = 'nobody'");
-        sql(&cluster, "select pg_reload_conf()");
-        wait_for(&cluster, "current_setting('synchronous_standby_names') = 'nobody'");
+        require_absent_standby(&cluster);
         open.rollback().expect("it is over");
         let asks = "from pg_stat_activity where wait_event = 'SyncRep' and query like '%commit_seq = $3%'";
         wait_for(&cluster, &format!("(select count(*) = 1 {asks})"));
