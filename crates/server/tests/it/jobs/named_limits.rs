@@ -1,5 +1,6 @@
 //! Named limits: their windows, settings and declarations.
 
+use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
 
 use super::{Jobs, assert_refused, field};
@@ -24,6 +25,11 @@ impl Jobs {
 
     pub(super) async fn model(&self) -> Value {
         self.server.get("/v1/limits/model").await.ok()
+    }
+
+    /// Starts leave a window in the background. A fetch waits for that, but a read of the limit does not.
+    async fn until_used(&self, cost: u64) {
+        eventually_async("the window has this cost", async || self.model().await["used"] == cost).await;
     }
 
     /// Sends jobs to `r`, and returns the payloads of all that start there.
@@ -95,10 +101,10 @@ async fn an_abandoned_fetch_returns_the_cost_that_it_took_and_no_other() {
         let jobs = jobs.restart(10).await;
         assert_eq!(jobs.abandon(1, json!([1, 2])).await, 2);
         jobs.pass(0).await;
-        assert_eq!(jobs.model().await["used"], 3);
+        jobs.until_used(3).await;
         assert_eq!(jobs.start_in_r(&[]).await, json!([6]));
         jobs.pass(92).await;
-        assert_eq!(jobs.model().await["used"], 6);
+        jobs.until_used(6).await;
     }
 }
 

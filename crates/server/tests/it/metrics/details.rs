@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use millpond_runtime::EngineSettings;
 use millpond_server::CONNECTIONS;
+use millpond_test_wait::eventually_async;
 use serde_json::json;
 
 use super::{Page, close, engine, server_on_a_clock};
@@ -106,7 +107,8 @@ async fn limits_holds_and_breakers_have_gauges() {
     clock.advance(Duration::from_secs(11));
     server.post("/v1/jobQueues/j:closeBreaker", json!({})).await.ok();
     server.post("/v1/jobs:supervise", json!({})).await.ok();
-    assert_eq!(gauges().await, ([90.0, 0.0, 0.0, 0.0], [0.0, 0.0], 0.0));
+    let idle = ([90.0, 0.0, 0.0, 0.0], [0.0, 0.0], 0.0);
+    eventually_async("the window and the holds have ended", async || gauges().await == idle).await;
 }
 
 /// More groups than one step reads, so that the survey has to resume within a topic.
