@@ -40,7 +40,13 @@ fn calls_keep_their_guarantees_under_faults() {
 
 #[test]
 fn seeds_with_rare_interleavings_of_calls_pass() {
-    assert_cases_pass(run_calls, &[(470, "a child takes the ID of one that the same commit cancels")]);
+    assert_cases_pass(
+        run_calls,
+        &[
+            (470, "a child takes the ID of one that the same commit cancels"),
+            (923, "a sender gets a resumed child, which its call then awaits again"),
+        ],
+    );
 }
 
 #[test]

@@ -37,9 +37,14 @@ impl Job {
         self.row.waiting_caller().is_some_and(|caller| !caller.is_shared)
     }
 
+    /// Includes a child that its call no longer awaits, since a retry of the parent can await it again.
+    fn is_unshared_child(&self) -> bool {
+        self.row.called_by().is_some_and(|caller| !caller.is_shared)
+    }
+
     /// Notes that a sender needs it too, if a call has created it.
-    pub(super) fn mark_shared(&mut self) {
-        if self.is_only_called() && !planted!(SharedChildCancelled) {
+    pub(in crate::job) fn mark_shared(&mut self) {
+        if self.is_unshared_child() && !planted!(SharedChildCancelled) {
             self.edit().caller.iter_mut().for_each(|caller| caller.is_shared = true);
         }
     }
@@ -52,7 +57,8 @@ impl Transaction<'_> {
             return Ok(());
         }
         let existing = self.load_stored(&refused.queue, refusal.existing)?;
-        let Some(existing) = existing.filter(|job| job.state() <= JobState::Active && job.is_only_called())
+        let Some(existing) =
+            existing.filter(|job| job.state() <= JobState::Active && job.is_unshared_child())
         else {
             return Ok(());
         };

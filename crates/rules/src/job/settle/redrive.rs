@@ -89,6 +89,10 @@ impl Transaction<'_> {
         self.inherit_journal(job, &mut copy)?;
         self.inherit_stream(job, &mut copy)?;
         copy.edit().caller.clone_from(&job.row.caller);
+        // It may have another sender's payload, and the copy need not be debounced.
+        if job.row.debounced || job.dead_letter_source().is_some_and(|source| source.debounced_at.is_some()) {
+            copy.mark_shared();
+        }
         copy.edit().wait_lists.clone_from(&job.row.wait_lists);
         let predecessor = failed.unwrap_or(job);
         self.inherit_flow(predecessor, &mut copy)?;

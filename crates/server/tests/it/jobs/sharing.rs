@@ -60,6 +60,45 @@ async fn a_child_runs_on_after_any_send_was_refused_in_its_favour() {
 }
 
 #[tokio::test]
+async fn a_child_that_a_sender_got_between_two_runs_of_its_parent_runs_on() {
+    let job = json!({ "singleton_key": "k" });
+    for way in ["send", "upsert", "none"] {
+        let jobs = with_policy("exclusive").await;
+        let (parent, child) = call(&jobs, job.clone()).await;
+        let of_parent = json!({ "jobs": [{ "id": parent["id"] }] });
+        jobs.call_on("parents", "cancel", of_parent.clone()).await.ok();
+        jobs.pass(0).await;
+        assert!(jobs.settle("resume", &child).await);
+        match way {
+            "send" => assert_eq!(jobs.try_send(job.clone()).await["existing_id"], child),
+            "upsert" => _ = jobs.call("update", json!({ "singleton_key": "k", "upsert": true })).await.ok(),
+            _ => {}
+        }
+        jobs.call_on("parents", "resume", of_parent.clone()).await.ok();
+        let again = json!({ "jobs": [{ "queue": "q", "singleton_key": "k" }] });
+        assert_eq!(jobs.await_call(&jobs.take("parents").await, again).await, child);
+        jobs.call_on("parents", "cancel", of_parent).await.ok();
+        jobs.pass(0).await;
+        let expected = if way == "none" { "cancelled" } else { "created" };
+        assert_eq!(jobs.get(&child).await["state"], expected, "{way}");
+    }
+}
+
+#[tokio::test]
+async fn a_debounced_child_runs_on_after_it_is_moved_to_another_queue() {
+    let jobs = with_policy("standard").await;
+    jobs.create("other", json!({})).await;
+    let job = |data| json!({ "singleton_key": "k", "debounce_delay": "10s", "data": data });
+    let (parent, child) = call(&jobs, job("call")).await;
+    assert_eq!(jobs.try_send(job("sender")).await["existing_id"], child);
+    let moved = jobs.call("redrive", json!({ "destination": "other" })).await.ok();
+    assert_eq!(moved["redriven_count"], 1);
+    jobs.call_on("parents", "cancel", json!({ "jobs": [{ "id": parent["id"] }] })).await.ok();
+    jobs.pass(0).await;
+    assert_eq!(pick(&jobs.all("other").await[0], "state data"), json!(["created", "sender"]));
+}
+
+#[tokio::test]
 async fn a_call_shares_a_job_without_a_key_only_for_the_same_input_or_a_throttle() {
     for policy in ["exclusive", "short", "stately"] {
         let jobs = with_policy(policy).await;

@@ -26,7 +26,8 @@ impl Commit<'_> {
     }
 }
 
-/// The unfinished jobs that responses have named in the place of a sender's own, by order.
+/// The unfinished jobs that responses have named in the place of a sender's own, by order. The successor of such a job, or
+/// of a debounced one, counts too.
 #[derive(Default)]
 pub(super) struct Senders(BTreeSet<Sequence>);
 
@@ -42,6 +43,12 @@ impl Senders {
             let is_taken =
                 is_needed && ending.is(ChildState::Cancelled) && commit.cancels_with_call(ending.job);
             demand!(!is_taken, "a call has cancelled the job that a sender got: {:?}", ending.job);
+            if let Fate::Moved((queue, id)) | Fate::Superseded((queue, id)) = &ending.fate
+                && (is_needed || ending.job.row.debounced)
+            {
+                let successor = commit.after.find(queue, *id).filter(|job| job.is_unfinished());
+                self.0.extend(successor.map(Job::order));
+            }
         }
         for job in commit.after.originals().filter(|job| job.is_shared()) {
             if commit.before.jobs.get(&job.order()).is_some_and(|was| !was.is_shared()) {

@@ -280,7 +280,7 @@ pub struct Caller {
     /// Whether the call has its outcome, or follows another job, and so ignores this job's next end.
     #[serde(default, skip_serializing_if = "is_default")]
     pub settled: bool,
-    /// Whether a send was refused in the job's favour, so that it is not cancelled with the call.
+    /// Whether the job may do a sender's work too, so that it is not cancelled with the call.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_shared: bool,
 }
