@@ -363,7 +363,7 @@ impl Transaction<'_> {
 
     /// Cancels a job in favour of the one that has its place under the policy.
     fn give_way(&mut self, job: &Job, refusal: Refusal) -> RuleResult<()> {
-        self.share_with_sender(job, refusal)?;
+        self.share_with_successor(job, refusal)?;
         self.supersede(job, refusal.existing)
     }
 

@@ -242,6 +242,7 @@ impl Transaction<'_> {
         next.edit().retrying = false;
         next.end_resumption();
         let Some(refusal) = self.save(Some(job), Some(&next))? else { return Ok(()) };
+        self.share_with_successor(job, refusal)?;
         let holder = self.identify(&job.queue, refusal.existing)?;
         self.end(job, End::Replaced(holder, &refusal.output())).map(drop)
     }

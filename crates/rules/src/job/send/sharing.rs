@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{JobKey, JobState, Policy, Refusal, RefusalReason};
+use crate::job::{Caller, JobKey, JobState, Policy, Refusal, RefusalReason};
 use crate::planted;
 
 impl Job {
@@ -32,9 +32,9 @@ impl Job {
         JobKey::named(self.queue.queue, "waiters", "")
     }
 
-    /// Returns whether only a call needs it.
-    fn is_only_called(&self) -> bool {
-        self.row.waiting_caller().is_some_and(|caller| !caller.is_shared)
+    /// Returns the call that awaits it, unless a sender may need it too. A debounced job may have another sender's payload.
+    pub(in crate::job) fn sole_caller(&self) -> Option<&Caller> {
+        self.row.waiting_caller().filter(|caller| !caller.is_shared && !self.row.debounced)
     }
 
     /// Includes a child that its call no longer awaits, since a retry of the parent can await it again.
@@ -51,12 +51,20 @@ impl Job {
 }
 
 impl Transaction<'_> {
-    /// Notes that the job which refuses this one does its work. A refused child joins that job's wait list instead.
+    /// Notes that the job which refuses a new one does its work. A refused child joins that job's wait list instead.
     pub(in crate::job) fn share_with_sender(&mut self, refused: &Job, refusal: Refusal) -> RuleResult<()> {
-        if refused.is_only_called() || refusal.reason == RefusalReason::Debounced {
+        if refused.row.waiting_caller().is_some() {
             return Ok(());
         }
-        let existing = self.load_stored(&refused.queue, refusal.existing)?;
+        self.share_with_successor(refused, refusal)
+    }
+
+    /// Notes that the job which takes this one's place does any sender's work that this one had.
+    pub(in crate::job) fn share_with_successor(&mut self, job: &Job, refusal: Refusal) -> RuleResult<()> {
+        if job.sole_caller().is_some() || refusal.reason == RefusalReason::Debounced {
+            return Ok(());
+        }
+        let existing = self.load_stored(&job.queue, refusal.existing)?;
         let Some(existing) =
             existing.filter(|job| job.state() <= JobState::Active && job.is_unshared_child())
         else {

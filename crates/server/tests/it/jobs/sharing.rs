@@ -21,6 +21,10 @@ async fn call(jobs: &Jobs, mut child: Value) -> (Value, Value) {
     (parent, id)
 }
 
+fn debounced(data: &str) -> Value {
+    json!({ "singleton_key": "k", "debounce_delay": "10s", "data": data })
+}
+
 #[tokio::test]
 async fn a_child_runs_on_after_any_send_was_refused_in_its_favour() {
     let id = "019b5780-7c00-7000-8000-000000000001";
@@ -34,6 +38,7 @@ async fn a_child_runs_on_after_any_send_was_refused_in_its_favour() {
         ("exclusive", keyed.clone(), "schedule"),
         ("standard", keyed.clone(), "upsert"),
         ("exclusive", keyed.clone(), "call"),
+        ("standard", json!({ "id": id, "singleton_key": "k" }), "debounced call"),
     ] {
         let jobs = with_policy(policy).await;
         let (parent, child) = call(&jobs, job.clone()).await;
@@ -49,12 +54,17 @@ async fn a_child_runs_on_after_any_send_was_refused_in_its_favour() {
                 jobs.pass(60).await;
             }
             "upsert" => _ = jobs.call("update", json!({ "singleton_key": "k", "upsert": true })).await.ok(),
-            _ => cancelled.push(json!({ "id": call(&jobs, job.clone()).await.0["id"] })),
+            "call" => cancelled.push(json!({ "id": call(&jobs, job.clone()).await.0["id"] })),
+            _ => {
+                let mut duplicate = debounced("call");
+                duplicate["id"] = json!(id);
+                cancelled.push(json!({ "id": call(&jobs, duplicate).await.0["id"] }));
+            }
         }
         let jobs = jobs.restart(0).await;
         jobs.call_on("parents", "cancel", json!({ "jobs": cancelled })).await.ok();
         jobs.pass(0).await;
-        let expected = if way == "call" { "cancelled" } else { "created" };
+        let expected = if way.ends_with("call") { "cancelled" } else { "created" };
         assert_eq!(jobs.get(&child).await["state"], expected, "{way} of {job}");
     }
 }
@@ -88,14 +98,78 @@ async fn a_child_that_a_sender_got_between_two_runs_of_its_parent_runs_on() {
 async fn a_debounced_child_runs_on_after_it_is_moved_to_another_queue() {
     let jobs = with_policy("standard").await;
     jobs.create("other", json!({})).await;
-    let job = |data| json!({ "singleton_key": "k", "debounce_delay": "10s", "data": data });
-    let (parent, child) = call(&jobs, job("call")).await;
-    assert_eq!(jobs.try_send(job("sender")).await["existing_id"], child);
+    let (parent, child) = call(&jobs, debounced("call")).await;
+    assert_eq!(jobs.try_send(debounced("sender")).await["existing_id"], child);
     let moved = jobs.call("redrive", json!({ "destination": "other" })).await.ok();
     assert_eq!(moved["redriven_count"], 1);
     jobs.call_on("parents", "cancel", json!({ "jobs": [{ "id": parent["id"] }] })).await.ok();
     jobs.pass(0).await;
     assert_eq!(pick(&jobs.all("other").await[0], "state data"), json!(["created", "sender"]));
+}
+
+#[tokio::test]
+async fn a_debounced_child_runs_on_after_its_dead_letter_is_redriven_to_another_queue() {
+    for (child, expected) in [(debounced("call"), "created"), (json!({ "singleton_key": "k" }), "cancelled")]
+    {
+        let jobs = with_policy("standard").await;
+        jobs.create("other", json!({})).await;
+        jobs.create("dead", json!({})).await;
+        jobs.apply(json!({ "options": { "dead_letter": "dead" } })).await;
+        let (parent, _) = call(&jobs, child.clone()).await;
+        jobs.pass(10).await;
+        jobs.finish_next("fail", "no").await;
+        let of_parent = json!({ "jobs": [{ "id": parent["id"] }] });
+        jobs.call_on("parents", "fail", of_parent.clone()).await.ok();
+        let moved = jobs.call_on("dead", "redrive", json!({ "destination": "other" })).await.ok();
+        assert_eq!(moved["redriven_count"], 1);
+
+        jobs.call_on("parents", "retry", of_parent.clone()).await.ok();
+        let mut again = child.clone();
+        again["queue"] = json!("q");
+        let awaited = jobs.await_call(&jobs.take("parents").await, json!({ "jobs": [again] })).await;
+        jobs.call_on("parents", "cancel", of_parent).await.ok();
+        jobs.pass(0).await;
+        assert_eq!(pick(&jobs.all("other").await[0], "id state"), json!([awaited, expected]), "{child}");
+    }
+}
+
+#[tokio::test]
+async fn a_child_runs_on_after_a_change_of_policy_gave_it_the_work_of_a_sender() {
+    let keyed = json!({ "singleton_key": "k" });
+    for (later, expected) in [("send", "created"), ("debounced call", "created"), ("call", "cancelled")] {
+        let jobs = with_policy("standard").await;
+        let (parent, child) = call(&jobs, keyed.clone()).await;
+        let mut parents = vec![json!({ "id": parent["id"] })];
+        match later {
+            "send" => _ = jobs.send(keyed.clone()).await,
+            "call" => parents.push(json!({ "id": call(&jobs, keyed.clone()).await.0["id"] })),
+            _ => parents.push(json!({ "id": call(&jobs, debounced("call")).await.0["id"] })),
+        }
+        jobs.apply(json!({ "options": { "policy": "exclusive" } })).await;
+        jobs.call_on("parents", "cancel", json!({ "jobs": parents })).await.ok();
+        jobs.pass(0).await;
+        assert_eq!(jobs.get(&child).await["state"], expected, "{later}");
+    }
+}
+
+#[tokio::test]
+async fn a_child_runs_on_after_a_released_debounced_child_has_given_way_to_it() {
+    let jobs = with_policy("standard").await;
+    let (first_parent, first) = call(&jobs, debounced("call")).await;
+    assert_eq!(jobs.try_send(debounced("sender")).await["existing_id"], first);
+    jobs.apply(json!({ "options": { "policy": "stately" } })).await;
+    jobs.pass(10).await;
+    let running = jobs.next_job().await;
+    let in_retry = jobs.send(json!({ "singleton_key": "k", "retry_limit": 1, "retry_delay": "1h" })).await;
+    assert!(jobs.settle("fail", &in_retry).await);
+    let (second_parent, second) = call(&jobs, json!({ "singleton_key": "k" })).await;
+
+    jobs.end_run("release", &running, json!({})).await;
+    assert_eq!(jobs.get(&first).await["output"]["existing_id"], second);
+    let parents = json!({ "jobs": [{ "id": first_parent["id"] }, { "id": second_parent["id"] }] });
+    jobs.call_on("parents", "cancel", parents).await.ok();
+    jobs.pass(0).await;
+    assert_eq!(jobs.get(&second).await["state"], "created");
 }
 
 #[tokio::test]

@@ -211,11 +211,9 @@ impl Transaction<'_> {
         Ok(pending.get(done.len()).map(|(index, _)| *index).or(next))
     }
 
-    /// Returns whether a call created a job, no sender needs it, and all calls that await it are cancelled. A debounced
-    /// job may have another sender's payload.
+    /// Returns whether a call created a job, no sender needs it, and all calls that await it are cancelled.
     fn is_unwanted(&mut self, job: &Job) -> RuleResult<bool> {
-        let caller = job.row.waiting_caller().filter(|caller| !caller.is_shared && !job.row.debounced);
-        let Some(caller) = caller else { return Ok(false) };
+        let Some(caller) = job.sole_caller() else { return Ok(false) };
         if self.stored_call(caller.call)?.is_none_or(|call| call.phase != CallPhase::Cancelled) {
             return Ok(false);
         }
