@@ -352,7 +352,7 @@ impl Transaction<'_> {
     }
 
     /// Saves a job that is queued again. If its policy has no place for it but a call needs its own result, it waits.
-    fn save_or_wait(&mut self, job: &Job, mut next: Job) -> RuleResult<Option<Refusal>> {
+    pub(super) fn save_or_wait(&mut self, job: &Job, mut next: Job) -> RuleResult<Option<Refusal>> {
         let Some(refusal) = self.save(Some(job), Some(&next))? else { return Ok(None) };
         if !self.needs_own_run(job, refusal)? {
             return Ok(Some(refusal));

@@ -241,7 +241,7 @@ impl Transaction<'_> {
         // Only one job can hold a key between its runs, but others may be able to wait for it.
         next.edit().retrying = false;
         next.end_resumption();
-        let Some(refusal) = self.save(Some(job), Some(&next))? else { return Ok(()) };
+        let Some(refusal) = self.save_or_wait(job, next)? else { return Ok(()) };
         self.share_with_successor(job, refusal)?;
         let holder = self.identify(&job.queue, refusal.existing)?;
         self.end(job, End::Replaced(holder, &refusal.output())).map(drop)

@@ -64,12 +64,11 @@ impl Transaction<'_> {
         if job.sole_caller().is_some() || refusal.reason == RefusalReason::Debounced {
             return Ok(());
         }
-        let existing = self.load_stored(&job.queue, refusal.existing)?;
-        let Some(existing) =
-            existing.filter(|job| job.state() <= JobState::Active && job.is_unshared_child())
-        else {
+        let Some(existing) = self.load_stored(&job.queue, refusal.existing)? else { return Ok(()) };
+        let existing = self.last_heir(existing)?;
+        if existing.state() > JobState::Active || !existing.is_unshared_child() {
             return Ok(());
-        };
+        }
         let mut shared = existing.clone();
         shared.mark_shared();
         self.replace(&existing, &shared)

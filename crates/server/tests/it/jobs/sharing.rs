@@ -173,6 +173,66 @@ async fn a_child_runs_on_after_a_released_debounced_child_has_given_way_to_it() 
 }
 
 #[tokio::test]
+async fn a_child_runs_on_for_a_deleted_call_unless_that_was_cancelled() {
+    let keyed = json!({ "queue": "q", "singleton_key": "k" });
+    for (detached, ends, expected) in [
+        (true, &["cancel", "delete"][..], "created"),
+        (true, &["delete"], "created"),
+        (false, &["complete", "delete"], "created"),
+        (false, &["cancel", "delete"], "cancelled"),
+        (false, &["delete"], "cancelled"),
+    ] {
+        let jobs = with_policy("exclusive").await;
+        let (parent, child) = call(&jobs, keyed.clone()).await;
+        jobs.call_on("parents", "send", json!({ "jobs": [{}] })).await.ok();
+        let other = jobs.take("parents").await;
+        jobs.start_call(&other, json!({ "jobs": [keyed], "detached": detached })).await.ok();
+        for verb in ends {
+            jobs.call_on("parents", verb, json!({ "jobs": [{ "id": other["id"] }] })).await.ok();
+            jobs.pass(1).await;
+        }
+        let jobs = jobs.restart(1).await;
+        jobs.call_on("parents", "cancel", json!({ "jobs": [{ "id": parent["id"] }] })).await.ok();
+        jobs.pass(0).await;
+        assert_eq!(jobs.get(&child).await["state"], expected, "detached: {detached}, {ends:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_redriven_child_runs_on_after_a_sender_got_its_first_id() {
+    let job = json!({ "queue": "q", "id": "019b5780-7c00-7000-8000-000000000001" });
+    let jobs = with_policy("standard").await;
+    jobs.create("dead", json!({})).await;
+    jobs.apply(json!({ "options": { "dead_letter": "dead" } })).await;
+    let (parent, child) = call(&jobs, job.clone()).await;
+    jobs.finish_next("fail", "no").await;
+    let of_parent = json!({ "jobs": [{ "id": parent["id"] }] });
+    jobs.call_on("parents", "fail", of_parent.clone()).await.ok();
+    jobs.call_on("dead", "redrive", json!({})).await.ok();
+    jobs.call_on("parents", "retry", of_parent.clone()).await.ok();
+    let heir = jobs.await_call(&jobs.take("parents").await, json!({ "jobs": [job] })).await;
+    assert_ne!(heir, child);
+
+    assert_eq!(jobs.try_send(json!({ "id": child })).await["existing_id"], child);
+    jobs.call_on("parents", "cancel", of_parent).await.ok();
+    jobs.pass(0).await;
+    assert_eq!(jobs.get(&heir).await["state"], "created");
+}
+
+#[tokio::test]
+async fn a_child_without_a_key_keeps_its_own_input_through_a_change_of_policy() {
+    for policy in ["exclusive", "short", "stately"] {
+        let jobs = with_policy("standard").await;
+        let north = jobs.send(json!({ "data": "north" })).await;
+        let (parent, south) = call(&jobs, json!({ "data": "south" })).await;
+        jobs.apply(json!({ "options": { "policy": policy } })).await;
+        assert_eq!(jobs.finish_next("complete", "for north").await["id"], north, "{policy}");
+        assert_eq!(jobs.finish_next("complete", "for south").await["id"], south, "{policy}");
+        assert_eq!(jobs.outcomes(&parent).await[0]["output"], "for south", "{policy}");
+    }
+}
+
+#[tokio::test]
 async fn a_call_shares_a_job_without_a_key_only_for_the_same_input_or_a_throttle() {
     for policy in ["exclusive", "short", "stately"] {
         let jobs = with_policy(policy).await;

@@ -156,7 +156,7 @@ impl Model {
             call.update_interest(*id, commit.after, endings);
             if was_abandoned || call.interest == Interest::Abandoned {
                 orphans.extend(ended);
-            } else if matches!(call.interest, Interest::AwaitedBy(_)) {
+            } else {
                 needed.extend(borrowed);
             }
         }

@@ -5,7 +5,7 @@ use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 
 use super::list::Found;
-use super::outcomes::positions_in;
+use super::outcomes::{position_key, positions_in};
 use super::{CallPhase, CallRow, ChildRow, ChildState, numbers_after, outcome_key};
 use crate::apply::{RuleResult, Stop};
 use crate::id::{QueueNumber, Sequence};
@@ -199,6 +199,9 @@ impl Transaction<'_> {
         }
         let done = self.each_that_fits(&pending, |transaction, (index, outcome)| {
             let job = transaction.awaited_job(outcome)?;
+            if let Some(list) = outcome.wait_list.filter(|_| call.is_withdrawn()) {
+                transaction.put(position_key(list, id, *index), None);
+            }
             match job.filter(|job| outcome.existing || job.row.is_child_at(id, *index)) {
                 // An existing job may have outlived its own call only for this one's sake.
                 Some(job) if transaction.is_unwanted(&job)? => transaction.cancel_or_stop(&job).map(drop),
@@ -211,7 +214,8 @@ impl Transaction<'_> {
         Ok(pending.get(done.len()).map(|(index, _)| *index).or(next))
     }
 
-    /// Returns whether a call created a job, no sender needs it, and all calls that await it are cancelled.
+    /// Returns whether a call created a job, no sender needs it, and all calls that await it are cancelled. A
+    /// cancelled call leaves its wait lists before it is deleted, so a deleted one in a list has let its children run on.
     fn is_unwanted(&mut self, job: &Job) -> RuleResult<bool> {
         let Some(caller) = job.sole_caller() else { return Ok(false) };
         if self.stored_call(caller.call)?.is_none_or(|call| call.phase != CallPhase::Cancelled) {
@@ -221,11 +225,8 @@ impl Transaction<'_> {
         if sharers.len() > SHARERS_CHECKED {
             return Ok(false);
         }
-        Ok(self
-            .each(sharers, Self::stored_call)?
-            .iter()
-            .flatten()
-            .all(|call| call.phase == CallPhase::Cancelled))
+        let calls = self.each(sharers, Self::stored_call)?;
+        Ok(calls.iter().all(|call| call.as_ref().is_some_and(|call| call.phase == CallPhase::Cancelled)))
     }
 
     /// Updates the calls whose steps, children or awaited jobs a page of a deleted queue's entries names.

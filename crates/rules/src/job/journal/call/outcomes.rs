@@ -19,6 +19,10 @@ pub(super) fn positions_in(list: Sequence) -> JobKey {
     JobKey::numbered(QueueNumber::NONE, "awaiting", list)
 }
 
+pub(super) fn position_key(list: Sequence, call: Sequence, index: u32) -> JobKey {
+    positions_in(list).at(call).with("/").at(Sequence(index.into()))
+}
+
 impl Job {
     pub(in crate::job) fn is_awaited(&self) -> bool {
         self.row.waiting_caller().is_some() || !self.row.wait_lists.is_empty()
@@ -142,7 +146,7 @@ impl Transaction<'_> {
     }
 
     fn join_wait_list(&mut self, list: Sequence, id: Sequence, index: u32, job: &Job) -> ChildRow {
-        self.put(positions_in(list).at(id).with("/").at(Sequence(index.into())), Some(JobValue::Count(1)));
+        self.put(position_key(list, id, index), Some(JobValue::Count(1)));
         ChildRow { existing: true, wait_list: Some(list), ..self.pending_outcome(job) }
     }
 

@@ -160,7 +160,7 @@ pub struct CallRow {
     /// When it times out.
     #[serde(skip_serializing_if = "is_default")]
     pub deadline: Option<Timestamp>,
-    /// The next position of a pass that cancels children, and finds those whose queue was deleted.
+    /// The next position of a pass that cancels children, leaves wait lists, and finds the children whose queue was deleted.
     #[serde(skip_serializing_if = "is_default")]
     pub pass_from: Option<u32>,
     /// The time in the key of its chore.
@@ -187,6 +187,14 @@ impl CallRow {
 
     pub(super) fn release(&mut self) {
         self.holders = self.holders.saturating_sub(1);
+        if self.is_withdrawn() && !self.pending.is_empty() {
+            self.pass_from = Some(0);
+        }
+    }
+
+    /// Returns whether it is cancelled and cannot be reopened, so that it leaves its wait lists.
+    pub(super) fn is_withdrawn(&self) -> bool {
+        self.phase == CallPhase::Cancelled && self.holders == 0
     }
 
     pub(super) fn is_cancelling(&self) -> bool {
