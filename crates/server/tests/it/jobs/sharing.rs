@@ -199,6 +199,47 @@ async fn a_child_runs_on_for_a_deleted_call_unless_that_was_cancelled() {
 }
 
 #[tokio::test]
+async fn a_shared_child_is_cancelled_with_its_last_call_after_the_first_was_deleted() {
+    let keyed = json!({ "singleton_key": "k" });
+    for (ends, expected) in [
+        (&["cancel", "delete"][..], "cancelled"),
+        (&["delete"], "cancelled"),
+        (&["complete", "delete"], "created"),
+    ] {
+        let jobs = with_policy("exclusive").await;
+        jobs.call_on("parents", "send", json!({ "jobs": [{}] })).await.ok();
+        let creator = jobs.take("parents").await;
+        jobs.start_call(&creator, json!({ "jobs": [{ "queue": "q", "singleton_key": "k" }] })).await.ok();
+        let (sharer, child) = call(&jobs, keyed.clone()).await;
+        for verb in ends {
+            jobs.call_on("parents", verb, json!({ "jobs": [{ "id": creator["id"] }] })).await.ok();
+            jobs.pass(1).await;
+        }
+        let jobs = jobs.restart(1).await;
+        assert_eq!(jobs.get(&child).await["state"], "created", "{ends:?}");
+        jobs.call_on("parents", "cancel", json!({ "jobs": [{ "id": sharer["id"] }] })).await.ok();
+        jobs.pass(0).await;
+        assert_eq!(jobs.get(&child).await["state"], expected, "{ends:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_child_that_a_sender_got_runs_on_after_its_parent_has_retried_it() {
+    let job = json!({ "queue": "q", "singleton_key": "k" });
+    let jobs = with_policy("exclusive").await;
+    let (parent, child) = call(&jobs, job.clone()).await;
+    assert_eq!(jobs.try_send(json!({ "singleton_key": "k" })).await["existing_id"], child);
+    jobs.finish_next("fail", "no").await;
+    let of_parent = json!({ "jobs": [{ "id": parent["id"] }] });
+    jobs.call_on("parents", "fail", of_parent.clone()).await.ok();
+    jobs.call_on("parents", "retry", of_parent.clone()).await.ok();
+    assert_eq!(jobs.await_call(&jobs.take("parents").await, json!({ "jobs": [job] })).await, child);
+    jobs.call_on("parents", "cancel", of_parent).await.ok();
+    jobs.pass(0).await;
+    assert_eq!(jobs.get(&child).await["state"], "retry");
+}
+
+#[tokio::test]
 async fn a_redriven_child_runs_on_after_a_sender_got_its_first_id() {
     let job = json!({ "queue": "q", "id": "019b5780-7c00-7000-8000-000000000001" });
     let jobs = with_policy("standard").await;

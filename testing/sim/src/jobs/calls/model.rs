@@ -209,17 +209,15 @@ impl Model {
     }
 
     pub(super) fn check_idle(&self, stored: &Stored) -> Verdict {
-        let in_use = stored.calls_in_use();
-        for (id, call) in self.calls.iter().filter(|(_, call)| call.interest == Interest::Abandoned) {
+        for call in self.calls.values().filter(|call| call.interest == Interest::Abandoned) {
             for child in call.children.iter().filter(|child| child.end.is_none()) {
                 let Some(name) = &child.created_as else { continue };
                 let is_wanted =
                     self.interests_in(child.job.clone()).any(|interest| *interest != Interest::Abandoned);
-                // Once its own call is deleted, nothing shows that it was to be cancelled.
                 demand!(
                     self.debounced.contains(name)
                         || stored.find(&child.job.0, child.job.1).is_some_and(Job::is_shared)
-                        || self.shared.contains(name) && (is_wanted || !in_use.contains(id)),
+                        || self.shared.contains(name) && is_wanted,
                     "a child has outlived its call: {child:?}"
                 );
             }

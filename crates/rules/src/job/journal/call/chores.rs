@@ -205,6 +205,11 @@ impl Transaction<'_> {
             match job.filter(|job| outcome.existing || job.row.is_child_at(id, *index)) {
                 // An existing job may have outlived its own call only for this one's sake.
                 Some(job) if transaction.is_unwanted(&job)? => transaction.cancel_or_stop(&job).map(drop),
+                Some(job) if call.is_withdrawn() && !outcome.existing => {
+                    let mut orphan = job.clone();
+                    orphan.edit().caller.iter_mut().for_each(|caller| caller.is_withdrawn = true);
+                    transaction.replace(&job, &orphan)
+                }
                 None if !outcome.existing => {
                     transaction.replace_pending(id, *index, transaction.deleted_outcome(outcome))
                 }
@@ -214,19 +219,22 @@ impl Transaction<'_> {
         Ok(pending.get(done.len()).map(|(index, _)| *index).or(next))
     }
 
-    /// Returns whether a call created a job, no sender needs it, and all calls that await it are cancelled. A
-    /// cancelled call leaves its wait lists before it is deleted, so a deleted one in a list has let its children run on.
+    /// Returns whether a call created a job, no sender needs it, and all calls that await it are cancelled.
     fn is_unwanted(&mut self, job: &Job) -> RuleResult<bool> {
         let Some(caller) = job.sole_caller() else { return Ok(false) };
-        if self.stored_call(caller.call)?.is_none_or(|call| call.phase != CallPhase::Cancelled) {
+        if !caller.is_withdrawn && !self.is_call_cancelled(caller.call)? {
             return Ok(false);
         }
         let sharers = self.sharers(job, SHARERS_CHECKED + 1)?;
         if sharers.len() > SHARERS_CHECKED {
             return Ok(false);
         }
-        let calls = self.each(sharers, Self::stored_call)?;
-        Ok(calls.iter().all(|call| call.as_ref().is_some_and(|call| call.phase == CallPhase::Cancelled)))
+        Ok(!self.each(sharers, Self::is_call_cancelled)?.contains(&false))
+    }
+
+    /// A cancelled call withdraws from its jobs before it is deleted, so a missing one has let them run on.
+    fn is_call_cancelled(&mut self, id: Sequence) -> RuleResult<bool> {
+        Ok(self.stored_call(id)?.is_some_and(|call| call.phase == CallPhase::Cancelled))
     }
 
     /// Updates the calls whose steps, children or awaited jobs a page of a deleted queue's entries names.

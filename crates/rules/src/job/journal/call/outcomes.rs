@@ -192,7 +192,7 @@ impl Transaction<'_> {
     /// The other job may not be stored yet, so [`Self::follow_replacements`] gives it the wait lists.
     fn pass_callers_to(&mut self, job: &Job, other: JobId) -> RuleResult<()> {
         let mut lists = job.row.wait_lists.clone();
-        if let Some(caller) = job.row.waiting_caller() {
+        if let Some(caller) = job.row.waiting_caller().filter(|caller| !caller.is_withdrawn) {
             let list = lists.pop().unwrap_or_else(|| self.allocate_sequence());
             lists.push(list);
             let outcome = ChildRow { id: other, ..self.join_wait_list(list, caller.call, caller.index, job) };

@@ -160,7 +160,7 @@ pub struct CallRow {
     /// When it times out.
     #[serde(skip_serializing_if = "is_default")]
     pub deadline: Option<Timestamp>,
-    /// The next position of a pass that cancels children, leaves wait lists, and finds the children whose queue was deleted.
+    /// The next position of a pass that cancels children or withdraws from them, and finds those whose queue was deleted.
     #[serde(skip_serializing_if = "is_default")]
     pub pass_from: Option<u32>,
     /// The time in the key of its chore.
@@ -192,7 +192,7 @@ impl CallRow {
         }
     }
 
-    /// Returns whether it is cancelled and cannot be reopened, so that it leaves its wait lists.
+    /// Returns whether it is cancelled and cannot be reopened, so that it withdraws from the jobs that it awaits.
     pub(super) fn is_withdrawn(&self) -> bool {
         self.phase == CallPhase::Cancelled && self.holders == 0
     }
@@ -291,6 +291,9 @@ pub struct Caller {
     /// Whether the job may do a sender's work too, so that it is not cancelled with the call.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_shared: bool,
+    /// Whether the call was cancelled and is being deleted, or is gone, while the job runs on for other calls.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_withdrawn: bool,
 }
 
 impl JobRow {

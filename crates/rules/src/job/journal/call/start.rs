@@ -231,6 +231,7 @@ impl Transaction<'_> {
                 depth: parent.depth() + 1,
                 settled: false,
                 is_shared: false,
+                is_withdrawn: false,
             };
             let is_stored = index < call.stored && !planted!(ChildCreatedTwice);
             let old = if is_stored { transaction.outcome(call.id, index, new.jobs.len())? } else { None };
@@ -384,7 +385,7 @@ impl Transaction<'_> {
             _ => None,
         };
         let mut awaited = job.clone();
-        let is_shared = action.is_none() && job.row.called_by().is_some_and(|parent| parent.is_shared);
+        let is_shared = job.row.called_by().is_some_and(|parent| parent.is_shared);
         awaited.edit().caller = Some(Box::new(Caller { is_shared, ..caller.clone() }));
         let save = |transaction: &mut Self, awaited: &Job| match action {
             Some(action) => transaction.transition(awaited, action, None).map(drop),
