@@ -47,7 +47,7 @@ impl Proxy {
                 let (route, seen, upstream) = (Arc::clone(&route), Arc::clone(&seen), upstream.clone());
                 let address = address.clone();
                 tokio::spawn(async move {
-                    let request = read_request(&mut stream).await;
+                    let Some(request) = read_request(&mut stream).await else { return };
                     let (head, body) = request.split_once("\r\n\r\n").expect("a head");
                     let line = head.split(" HTTP").next().unwrap_or_default();
                     let verb = line.rsplit_once(':').map_or("", |(_, verb)| verb);

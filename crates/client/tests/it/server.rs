@@ -86,7 +86,7 @@ impl Scripted {
         let played = tokio::spawn(async move {
             for line in lines {
                 let (mut stream, _) = listener.accept().await.expect("a connection");
-                let request = read_request(&mut stream).await;
+                let request = read_request(&mut stream).await.expect("a whole request");
                 heard.lock().expect("nobody panics").push(request);
                 if let Line::Answer(status, headers, body) = line {
                     let head = format!(
@@ -110,8 +110,8 @@ impl Scripted {
     }
 }
 
-/// Reads a request and its body as text.
-pub(crate) async fn read_request(stream: &mut TcpStream) -> String {
+/// Reads a request and its body as text. Returns `None` if the client hangs up first, as it does at a timeout.
+pub(crate) async fn read_request(stream: &mut TcpStream) -> Option<String> {
     let mut text = String::new();
     loop {
         if let Some((head, body)) = text.split_once("\r\n\r\n") {
@@ -120,12 +120,11 @@ pub(crate) async fn read_request(stream: &mut TcpStream) -> String {
                 name.eq_ignore_ascii_case("content-length").then(|| value.trim().parse::<usize>())
             });
             if body.len() >= length.map_or(0, |length| length.expect("a number")) {
-                return text;
+                return Some(text);
             }
         }
         let mut bytes = [0; 4_096];
-        let read = stream.read(&mut bytes).await.expect("readable");
-        assert!(read > 0, "the request ends early: {text}");
+        let read = stream.read(&mut bytes).await.ok().filter(|read| *read > 0)?;
         text.push_str(std::str::from_utf8(&bytes[..read]).expect("ascii"));
     }
 }
@@ -166,7 +165,7 @@ impl Reacting {
             let mut hanging = Vec::new();
             loop {
                 let (mut stream, _) = listener.accept().await.expect("a connection");
-                let request = read_request(&mut stream).await;
+                let Some(request) = read_request(&mut stream).await else { continue };
                 let (head, body) = request.split_once("\r\n\r\n").expect("a head");
                 let line = head.split(" HTTP").next().unwrap_or_default();
                 let (status, headers, body) = match react(line, body) {
