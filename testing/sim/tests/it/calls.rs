@@ -44,6 +44,7 @@ fn seeds_with_rare_interleavings_of_calls_pass() {
         run_calls,
         &[
             (470, "a child takes the ID of one that the same commit cancels"),
+            (673, "two jobs that have had one ID are redriven"),
             (923, "a sender gets a resumed child, which its call then awaits again"),
         ],
     );

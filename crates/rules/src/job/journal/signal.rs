@@ -12,10 +12,13 @@ use crate::id::QueueNumber;
 use crate::job::limits::{NAME_BYTES_MAX, OUTPUT_BYTES_MAX};
 use crate::job::request::check::{check_bytes, check_text};
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{JobId, JobKey, JobOutcome, JobState};
+use crate::job::{JobId, JobKey, JobOutcome, JobRef, JobState};
 use crate::outcome::Rejection;
 use crate::planted;
 use crate::state::Totals;
+
+/// The most heirs that are searched for one job's. Only an ID that is used again and again has so many.
+const HEIRS_READ: usize = 32;
 
 /// Arguments of [`crate::JobCommand::Signal`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -160,7 +163,16 @@ impl Transaction<'_> {
     }
 
     pub(in crate::job) fn heir_of(&mut self, first: &SentAs) -> RuleResult<Option<Job>> {
-        let Some(heir) = self.last_ref(&first.heirs(QueueNumber::NONE))? else { return Ok(None) };
+        self.last_ref(&first.heirs(QueueNumber::NONE))?.map_or(Ok(None), |heir| self.load_heir(heir))
+    }
+
+    /// Returns the oldest heirs of all the jobs that have had an ID.
+    pub(super) fn heirs_of(&mut self, first: &SentAs) -> RuleResult<Vec<Job>> {
+        let heirs = self.refs(&first.heirs(QueueNumber::NONE), None, HEIRS_READ)?;
+        Ok(self.each(heirs, Self::load_heir)?.into_iter().flatten().collect())
+    }
+
+    fn load_heir(&mut self, heir: JobRef) -> RuleResult<Option<Job>> {
         let heir = self.delivery(heir.delivery)?.and_then(|row| self.job_of(row));
         Ok(heir.filter(|heir| !self.has_expired(heir) && !planted!(HeirNotFound)))
     }

@@ -96,6 +96,28 @@ async fn a_redriven_parent_finds_its_outcomes_and_its_redriven_child_after_both_
 }
 
 #[tokio::test]
+async fn a_call_finds_its_redriven_child_after_another_job_with_that_id_was_redriven() {
+    let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+    jobs.create("dead", json!({})).await;
+    let id = json!("00000000-0000-7000-8000-000000000001");
+    let call = json!({ "jobs": [{ "queue": "q", "id": id, "data": "child", "dead_letter": "dead" }] });
+    let parent = jobs.started_job().await;
+    jobs.await_call(&parent, call.clone()).await;
+    assert!(jobs.settle("fail", &id).await && jobs.settle("fail", &parent["id"]).await);
+    assert!(jobs.settle("delete", &id).await);
+    jobs.call_on("dead", "redrive", json!({})).await.ok();
+    let heir = jobs.next_job().await;
+
+    jobs.send(json!({ "id": id, "data": "other", "dead_letter": "dead" })).await;
+    assert!(jobs.settle("fail", &id).await && jobs.settle("delete", &id).await);
+    jobs.call_on("dead", "redrive", json!({})).await.ok();
+    assert_eq!(jobs.next_job().await["data"], "other");
+
+    assert!(jobs.settle("retry", &parent["id"]).await);
+    assert_eq!(jobs.await_call(&jobs.next_job().await, call).await, heir["id"]);
+}
+
+#[tokio::test]
 async fn a_call_is_not_reopened_for_a_child_that_now_awaits_its_parent() {
     let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
     let parent = jobs.started_job().await;

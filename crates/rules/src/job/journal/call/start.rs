@@ -409,11 +409,17 @@ impl Transaction<'_> {
     fn latest_child(&mut self, id: Sequence, index: u32, outcome: &ChildRow) -> RuleResult<Option<Job>> {
         let is_same = |job: &Job| outcome.existing || job.row.is_child_at(id, index);
         let named = SentAs { queue: outcome.queue.clone(), id: outcome.id };
-        let job = match self.load_named(&outcome.queue, outcome.id)?.filter(is_same) {
+        let first = outcome.sent_as.as_deref().unwrap_or(&named);
+        let newest = match self.load_named(&outcome.queue, outcome.id)?.filter(is_same) {
             Some(job) => Some(self.last_heir(job)?),
-            None => self.heir_of(outcome.sent_as.as_deref().unwrap_or(&named))?,
+            None => self.heir_of(first)?,
         };
-        let job = job.filter(|job| job.row.redriven_as().is_none() && is_same(job));
+        let is_latest = |job: &Job| job.row.redriven_as().is_none() && is_same(job);
+        let job = match newest.filter(is_latest) {
+            // The newest heir may continue a later job with the same ID.
+            None if !outcome.existing => self.heirs_of(first)?.into_iter().rfind(is_latest),
+            job => job,
+        };
         self.core.check_reach(job.iter().map(|job| job.queue.queue))?;
         Ok(job)
     }
