@@ -67,6 +67,7 @@ fn seeds_with_rare_interleavings_of_jobs_pass() {
     assert_cases_pass(
         run_jobs,
         &[
+            (35, "a search of all queues has IDs and a deduplication key"),
             (140, "one commit revokes a lease and fails its job"),
             (624, "one commit revokes a lease and completes its job"),
         ],

@@ -94,7 +94,8 @@ impl Transaction<'_> {
                 let Some(found) = self.keyed_jobs(search, key, queues, first)? else { return Ok(None) };
                 found
             }
-            _ => {
+            (_, false, ..) => return Ok(None),
+            (_, true, None, None) => {
                 let Some(found) = self.deduplicated_jobs(search, queues)? else { return Ok(None) };
                 found
             }
