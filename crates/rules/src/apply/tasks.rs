@@ -145,10 +145,7 @@ impl Core {
                 Ok(())
             }
             Task::Sweep => self.sweep_job_entries(stamp),
-            Task::Turns => {
-                self.review_claims(stamp.now);
-                Ok(())
-            }
+            Task::Turns => self.review_claims(stamp.now),
             Task::Undo => self.undo_job_leases(stamp),
             Task::Wake(queue) => self.wake_workers(queue, stamp),
             Task::WakeTargets => {

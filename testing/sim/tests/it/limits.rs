@@ -51,6 +51,10 @@ fn seeds_with_rare_interleavings_of_limits_pass() {
             (176, "a costly job waits for its group's rate and place in turn"),
             (257, "one commit refunds a timeout and cancels the job"),
             (751, "a limit's hold of a group ends while a queue still holds it"),
+            (
+                778,
+                "a job without a cost passes a claim on its group's place while the limit's places are taken",
+            ),
         ],
     );
 }

@@ -184,7 +184,10 @@ impl Transaction<'_> {
             }
             let is_parked = self.wait_for_room(&limit, gate, job, bid.has_room)?;
             for earlier in granted.iter().filter(|_| !is_parked) {
-                self.note_claim(earlier, |claim| Claim { waits_for_rate: gate == Gate::Rate, ..claim });
+                let old = self.own_claim(&limit, &earlier.window);
+                let has_waited = old.waits_for_rate && old.job == Some(job.delivery.entered);
+                let waits_for_rate = gate == Gate::Rate || has_waited;
+                self.note_claim(earlier, |claim| Claim { waits_for_rate, ..claim });
             }
             self.note_claim(&bid, |claim| Claim { is_parked, ..claim });
             return Ok(true);

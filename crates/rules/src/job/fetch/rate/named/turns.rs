@@ -59,7 +59,8 @@ pub(super) struct Claim {
     pub(super) ticket: u64,
     /// Whether its job is out of the ready index, where no fetch sees it.
     pub(super) is_parked: bool,
-    /// Whether it keeps a group's place while its job waits for the rate.
+    /// Whether it keeps a group's place while its job waits for the rate. That stays set while the job waits for the whole
+    /// limit's concurrency. Otherwise two queues could change each other's claims forever.
     pub(super) waits_for_rate: bool,
     /// Whether it is for a group's place, and its job needs nothing of the rate.
     pub(super) skips_rate: bool,
@@ -142,6 +143,8 @@ pub(crate) struct Turns {
     missed: BTreeSet<Sequence>,
     /// The queues that [`Task::Turns`] rechecks. A task that is serving a queue cannot add itself again.
     rechecks: BTreeSet<QueueNumber>,
+    /// The runs of that task since it last yielded.
+    reviews: u32,
 }
 
 impl Turns {
@@ -339,7 +342,8 @@ impl Core {
                 .turns
                 .claim(limit, &window, claimant)
                 .filter(|claim| is_kept && claim.job.is_some());
-            let kept = kept.map(|claim| Claim { waits_for_rate: turn.is_blocked, ..claim });
+            let kept =
+                kept.map(|claim| Claim { waits_for_rate: claim.waits_for_rate || turn.is_blocked, ..claim });
             self.set_claim(limit, &window, claimant, kept);
         }
     }

@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::{Claim, Claimant, Claimed, Turn, Turns};
+use crate::apply::{RuleResult, Stop};
 use crate::command::Command;
 use crate::id::QueueNumber;
 use crate::job::JobCommand;
@@ -15,6 +16,8 @@ use crate::job::limits::{CLAIM_AFTER_MISS, CLAIM_AFTER_WAIT, PARKED_CLAIMS_MAX};
 use crate::planted;
 use crate::state::{Core, Task};
 use crate::time::Timestamp;
+
+const REVIEWS_PER_YIELD: u32 = 1_000;
 
 impl Turns {
     fn has_missed(&self, claim: &Claim) -> bool {
@@ -102,8 +105,12 @@ impl Core {
         }
     }
 
-    /// Runs [`Task::Turns`].
-    pub(crate) fn review_claims(&mut self, now: Timestamp) {
+    /// Runs [`Task::Turns`]. The fetches that it rechecks can add it again, so it yields at times to let the batch end.
+    pub(crate) fn review_claims(&mut self, now: Timestamp) -> RuleResult<()> {
+        self.jobs.turns.reviews = (self.jobs.turns.reviews + 1) % REVIEWS_PER_YIELD;
+        if self.jobs.turns.reviews == 0 {
+            return Err(Stop::Yield);
+        }
         let all: Vec<_> =
             self.jobs.turns.claimants.iter().map(|(claimant, own)| (*claimant, own.until)).collect();
         for (claimant, until) in all {
@@ -119,5 +126,6 @@ impl Core {
         std::mem::take(&mut self.jobs.turns.rechecks)
             .into_iter()
             .for_each(|queue| self.recheck_fetches(queue));
+        Ok(())
     }
 }
