@@ -238,6 +238,7 @@ impl World {
     fn pass(&mut self, time: Duration) {
         self.driver.clock.pass(time);
         let now = self.driver.now();
+        self.model.clock_moved(now);
         for (number, instance) in &mut self.instances {
             let Some((command, request)) = instance.request(now) else { continue };
             match request {

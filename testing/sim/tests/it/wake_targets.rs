@@ -2,7 +2,7 @@
 
 use millpond_sim::run_wake_targets;
 
-use crate::driven::{assert_replays, assert_seeds_pass};
+use crate::driven::{assert_cases_pass, assert_replays, assert_seeds_pass};
 
 const SEEDS_BY_DEFAULT: u64 = 12;
 
@@ -22,6 +22,14 @@ const EVENTS: [&str; 10] = [
 #[test]
 fn a_wake_target_is_called_exactly_while_a_job_could_start() {
     assert_seeds_pass(run_wake_targets, SEEDS_BY_DEFAULT, &EVENTS);
+}
+
+#[test]
+fn seeds_with_rare_interleavings_of_wake_targets_pass() {
+    assert_cases_pass(
+        run_wake_targets,
+        &[(724, "the clock jumps past the moment at which a target has recovered")],
+    );
 }
 
 #[test]

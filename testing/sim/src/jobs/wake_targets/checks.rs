@@ -31,6 +31,8 @@ pub(super) struct Model {
     pub(super) call_count: u64,
     /// When a call last began or ended, or the owner changed.
     changed_at: Timestamp,
+    /// The clock's first reading once [`START_TIMEOUT`] had passed since then. The server cannot begin its next wait sooner.
+    start_timed_out_at: Timestamp,
     /// Since when each job could start.
     startable: BTreeMap<Sequence, Timestamp>,
     /// The last commit before or in which a job could start.
@@ -66,6 +68,12 @@ impl Model {
         let since = |job: &Job| self.startable.get(&job.order()).copied().unwrap_or(after.now());
         self.startable = ready.map(|job| (job.order(), since(job))).collect();
         Ok(())
+    }
+
+    pub(super) fn clock_moved(&mut self, now: Timestamp) {
+        if self.start_timed_out_at < self.changed_at.plus(START_TIMEOUT) {
+            self.start_timed_out_at = now;
+        }
     }
 
     pub(super) fn wake_calls(&self) -> usize {
@@ -123,10 +131,11 @@ impl World {
             return Ok(());
         }
         let is_doubtful = self.instances.values().any(super::Instance::hangs) || !view.is_declared;
+        let start_timeout = START_TIMEOUT.max(self.model.start_timed_out_at.since(self.model.changed_at));
         let usual = match (is_doubtful, calls.is_empty(), view.failure.is_some()) {
             (true, false, _) => RESPONSE_TIMEOUT + REVIEW_INTERVAL,
             (_, _, true) => BACKOFF_MAX,
-            (_, false, false) => START_TIMEOUT + WAKE_TIMEOUT,
+            (_, false, false) => start_timeout + WAKE_TIMEOUT,
             (_, true, false) => Duration::ZERO,
         };
         for (order, since) in &self.model.startable {
