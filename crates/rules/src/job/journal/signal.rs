@@ -17,7 +17,7 @@ use crate::outcome::Rejection;
 use crate::planted;
 use crate::state::Totals;
 
-/// The most heirs that are searched for one job's. Only an ID that is used again and again has so many.
+/// The most redriven copies of one ID that a lookup reads. Only an ID that is often reused has more.
 const HEIRS_READ: usize = 32;
 
 /// Arguments of [`crate::JobCommand::Signal`].
