@@ -208,7 +208,11 @@ impl Transaction<'_> {
             Some(job) if job.state().is_queued() => transaction.bring_up_to_date(&job),
             _ => Ok(()),
         })?;
-        Ok(page.get(done.len()).map_or(next, |job| job.order))
+        let next = page.get(done.len()).map_or(next, |job| job.order);
+        if next >= orders.end && queue.stage() == Some(Stage::Attach) {
+            self.make_way_for_waiters(queue)?;
+        }
+        Ok(next)
     }
 
     fn detach(&mut self, job: &Job) -> RuleResult<()> {

@@ -260,7 +260,7 @@ pub struct JobRow {
     /// The digest of its payload, if the policy lets one job without a key stand for another.
     #[serde(skip_serializing_if = "is_default")]
     pub payload_digest: Option<u64>,
-    /// Whether it is queued beside the holder of the empty key, because a call needs its own result.
+    /// Whether it is queued without holding the empty key: a call needs its own result, or it made way while it was blocked.
     #[serde(skip_serializing_if = "is_default")]
     pub waits_for_key: bool,
     /// When a failed job stopped blocking its FIFO key, if it was then the last in line.

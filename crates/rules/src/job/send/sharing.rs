@@ -3,12 +3,18 @@
 //! Invariant: a child that does a sender's work is not cancelled with its call. And a call does not get the result for another
 //! payload only because neither job has a key.
 
+use std::sync::Arc;
+
 use sha2::{Digest, Sha256};
 
 use crate::apply::RuleResult;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{Caller, JobKey, JobState, Policy, Refusal, RefusalReason};
+use crate::job::{Caller, JobKey, JobQueueRow, JobState, Policy, Refusal, RefusalReason};
 use crate::planted;
+
+fn waiters_in(queue: &JobQueueRow) -> JobKey {
+    JobKey::named(queue.queue, "waiters", "")
+}
 
 impl Job {
     pub(super) fn digest_payload(&mut self, data: &[u8]) {
@@ -21,15 +27,11 @@ impl Job {
     /// Returns the entry of a child that waits for the empty key of an `exclusive` queue.
     pub(in crate::job) fn waiter_entry(&self) -> Option<JobKey> {
         let is_waiter = self.is_exclusive() && self.row.waits_for_key && self.state().is_queued();
-        is_waiter.then(|| self.waiters_prefix().at(self.delivery.entered))
+        is_waiter.then(|| waiters_in(&self.queue).at(self.delivery.entered))
     }
 
     fn is_exclusive(&self) -> bool {
         self.queue.policy == Policy::Exclusive && !self.row.detached
-    }
-
-    fn waiters_prefix(&self) -> JobKey {
-        JobKey::named(self.queue.queue, "waiters", "")
     }
 
     /// Returns the call that awaits it, unless a sender may need it too. A debounced job may have another sender's payload.
@@ -87,7 +89,7 @@ impl Transaction<'_> {
         if !needs_key || old.is_some_and(|old| old.state() <= JobState::Active) {
             return Ok(None);
         }
-        let waiter = self.first_ref(&new.waiters_prefix())?;
+        let waiter = self.first_ref(&waiters_in(&new.queue))?;
         let waiter = waiter.map_or(Ok(None), |waiter| self.row(waiter))?;
         Ok(waiter.map(|waiter| Refusal { reason: RefusalReason::Policy, existing: waiter.id }))
     }
@@ -98,7 +100,21 @@ impl Transaction<'_> {
             return Ok(false);
         }
         let existing = self.load_stored(&job.queue, refusal.existing)?;
-        let digest = existing.and_then(|existing| existing.row.payload_digest);
+        // A blocked job may depend on the caller.
+        let digest = existing.filter(|job| !job.is_blocked()).and_then(|job| job.row.payload_digest);
         Ok(digest.is_none() || digest != job.row.payload_digest)
+    }
+
+    /// Makes a blocked holder of the empty key wait for that key, if others do. It may be blocked on them.
+    pub(in crate::job) fn make_way_for_waiters(&mut self, queue: &Arc<JobQueueRow>) -> RuleResult<()> {
+        if queue.policy != Policy::Exclusive || self.first_ref(&waiters_in(queue))?.is_none() {
+            return Ok(());
+        }
+        let holder = self.get_ref(&JobKey::unique(queue.queue, "holder", ""))?;
+        let holder = holder.map_or(Ok(None), |holder| self.load(queue, holder))?;
+        let Some(holder) = holder.filter(Job::is_blocked) else { return Ok(()) };
+        let mut waiter = holder.clone();
+        waiter.edit().waits_for_key = true;
+        self.replace(&holder, &waiter)
     }
 }

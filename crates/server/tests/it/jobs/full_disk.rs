@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use millpond_rules::job::{JobEntry, JobValue};
+use millpond_rules::record::Record;
 use millpond_runtime::{Engine, EngineSettings};
 use millpond_store::MemoryDisk;
 use millpond_test_stores::new_store;
@@ -66,6 +68,36 @@ async fn a_completion_that_adds_data_waits_for_space_without_losing_its_lease() 
     set_exhausted(&jobs, &disk, false).await;
     assert!(jobs.settle("complete", &running).await);
     assert_eq!(field(&jobs.all("done").await, "state"), json!(["created"]));
+}
+
+#[tokio::test]
+async fn a_cancelled_call_is_deleted_while_its_child_runs_on_for_another() {
+    let disk = MemoryDisk::default();
+    let jobs = on_disk(&disk).await;
+    let stored_calls = || {
+        let is_call =
+            |record: &&Record| matches!(record, Record::Job(JobEntry { value: JobValue::Call(_), .. }));
+        disk.dump(HOME).records.iter().filter(is_call).count()
+    };
+    let call = json!({ "jobs": [{ "queue": "q", "dedup_key": "k" }] });
+    jobs.call_on("done", "send", json!({ "jobs": [{}, {}] })).await.ok();
+    let [creator, sharer] = [jobs.take("done").await, jobs.take("done").await];
+    let child = jobs.await_call(&creator, call.clone()).await;
+    assert_eq!(jobs.await_call(&sharer, call).await, child);
+    let of_creator = json!({ "jobs": [{ "id": creator["id"] }] });
+    jobs.call_on("done", "cancel", of_creator.clone()).await.ok();
+    jobs.pass(0).await;
+    assert_eq!(stored_calls(), 2);
+
+    set_exhausted(&jobs, &disk, true).await;
+    jobs.call_on("done", "delete", of_creator).await.ok();
+    eventually_async("the call is deleted", async || stored_calls() == 1).await;
+    assert_eq!(jobs.get(&child).await["state"], "created");
+
+    set_exhausted(&jobs, &disk, false).await;
+    jobs.call_on("done", "cancel", json!({ "jobs": [{ "id": sharer["id"] }] })).await.ok();
+    jobs.pass(0).await;
+    assert_eq!(jobs.get(&child).await["state"], "cancelled");
 }
 
 #[tokio::test]

@@ -313,6 +313,44 @@ async fn no_later_job_takes_the_empty_key_from_a_child_that_waits_for_it() {
 }
 
 #[tokio::test]
+async fn a_child_does_not_wait_for_a_job_that_is_blocked_on_its_parent() {
+    let cases =
+        [("exclusive", "exclusive"), ("short", "short"), ("stately", "exclusive"), ("standard", "exclusive")];
+    for (policy, later_policy) in cases {
+        for data in ["child", "final"] {
+            let jobs = with_policy(policy).await;
+            jobs.batch(json!({ "jobs": [{ "queue": "parents" }], "seal": true })).await;
+            let member = jobs.take("parents").await;
+            let child = jobs.await_call(&member, json!({ "jobs": [{ "queue": "q", "data": data }] })).await;
+            jobs.apply(json!({ "options": { "policy": later_policy } })).await;
+            let jobs = jobs.restart(0).await;
+            assert_eq!(jobs.try_send(json!({})).await["created"], false, "{policy}, {data}");
+
+            assert_eq!(jobs.finish_next("complete", 0).await["id"], child, "{policy}, {data}");
+            assert_eq!(jobs.try_send(json!({})).await["created"], false, "{policy}, {data}");
+            let member = jobs.take("parents").await;
+            jobs.call_on("parents", "complete", json!({ "jobs": [{ "id": member["id"] }] })).await.ok();
+            assert_eq!(jobs.finish_next("complete", 0).await["data"], "final", "{policy}, {data}");
+            assert_eq!(jobs.try_send(json!({})).await["created"], true, "{policy}, {data}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_final_job_does_not_keep_the_empty_key_from_its_member_after_a_change_of_policy() {
+    let id = "019b5780-7c00-7000-8000-000000000001";
+    for policy in ["exclusive", "short", "stately"] {
+        let jobs = with_policy("standard").await;
+        jobs.batch(json!({ "jobs": [{ "queue": "q", "id": id, "data": "member" }], "seal": true })).await;
+        let (parent, _) = call(&jobs, json!({ "id": id })).await;
+        jobs.apply(json!({ "options": { "policy": policy } })).await;
+        assert_eq!(jobs.finish_next("complete", "for the member").await["id"], id, "{policy}");
+        assert_eq!(jobs.finish_next("complete", 0).await["data"], "final", "{policy}");
+        assert_eq!(jobs.outcomes(&parent).await[0]["output"], "for the member", "{policy}");
+    }
+}
+
+#[tokio::test]
 async fn a_child_that_waited_before_a_change_of_policy_refuses_no_later_job() {
     let jobs = with_policy("exclusive").await;
     jobs.send(json!({ "data": "north" })).await;

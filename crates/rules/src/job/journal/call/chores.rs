@@ -79,7 +79,7 @@ impl Transaction<'_> {
     pub(super) fn schedule_chore(&mut self, call: &mut CallRow) {
         let due_at = if call.is_erased() {
             None
-        } else if call.pass_from.is_some() {
+        } else if call.pass_from.is_some() && !call.only_withdraws {
             Some(Timestamp::ZERO)
         } else if call.holders == 0 {
             // Nobody waits for a deletion, so each of its steps goes behind the other chores.
@@ -197,6 +197,7 @@ impl Transaction<'_> {
         if has_damage {
             self.note_damaged_outcome(id)?;
         }
+        let may_cancel = !self.core.space_exhausted;
         let done = self.each_that_fits(&pending, |transaction, (index, outcome)| {
             let job = transaction.awaited_job(outcome)?;
             if let Some(list) = outcome.wait_list.filter(|_| call.is_withdrawn()) {
@@ -204,7 +205,9 @@ impl Transaction<'_> {
             }
             match job.filter(|job| outcome.existing || job.row.is_child_at(id, *index)) {
                 // An existing job may have outlived its own call only for this one's sake.
-                Some(job) if transaction.is_unwanted(&job)? => transaction.cancel_or_stop(&job).map(drop),
+                Some(job) if may_cancel && transaction.is_unwanted(&job)? => {
+                    transaction.cancel_or_stop(&job).map(drop)
+                }
                 Some(job) if call.is_withdrawn() && !outcome.existing => {
                     let mut orphan = job.clone();
                     orphan.edit().caller.iter_mut().for_each(|caller| caller.is_withdrawn = true);

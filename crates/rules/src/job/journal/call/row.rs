@@ -163,6 +163,9 @@ pub struct CallRow {
     /// The next position of a pass that cancels children or withdraws from them, and finds those whose queue was deleted.
     #[serde(skip_serializing_if = "is_default")]
     pub pass_from: Option<u32>,
+    /// Whether an earlier pass has cancelled the children, so that this one is part of the deletion and needs no space.
+    #[serde(skip_serializing_if = "is_default")]
+    pub only_withdraws: bool,
     /// The time in the key of its chore.
     #[serde(skip_serializing_if = "is_default")]
     pub chore_at: Option<Timestamp>,
@@ -188,6 +191,7 @@ impl CallRow {
     pub(super) fn release(&mut self) {
         self.holders = self.holders.saturating_sub(1);
         if self.is_withdrawn() && !self.pending.is_empty() {
+            self.only_withdraws |= self.pass_from.is_none();
             self.pass_from = Some(0);
         }
     }
@@ -198,7 +202,7 @@ impl CallRow {
     }
 
     pub(super) fn is_cancelling(&self) -> bool {
-        self.phase == CallPhase::Cancelled && self.pass_from.is_some()
+        self.phase == CallPhase::Cancelled && self.pass_from.is_some() && !self.only_withdraws
     }
 
     pub(super) fn is_erased(&self) -> bool {

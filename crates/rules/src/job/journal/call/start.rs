@@ -305,6 +305,9 @@ impl Transaction<'_> {
     }
 
     fn start_own(&mut self, caller: &Caller, child: Job) -> RuleResult<Start> {
+        if child.row.waits_for_key {
+            self.make_way_for_waiters(&child.queue)?;
+        }
         let outcome = self.await_own(caller.call, &child)?;
         let may_wait = child.may_wait_for_key() || child.row.has_calls();
         Ok(Start { outcome, suspect: may_wait.then_some(child) })
