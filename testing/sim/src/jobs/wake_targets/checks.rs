@@ -131,18 +131,19 @@ impl World {
             return Ok(());
         }
         let is_doubtful = self.instances.values().any(super::Instance::hangs) || !view.is_declared;
-        let start_timeout = START_TIMEOUT.max(self.model.start_timed_out_at.since(self.model.changed_at));
-        let usual = match (is_doubtful, calls.is_empty(), view.failure.is_some()) {
-            (true, false, _) => RESPONSE_TIMEOUT + REVIEW_INTERVAL,
-            (_, _, true) => BACKOFF_MAX,
-            (_, false, false) => start_timeout + WAKE_TIMEOUT,
-            (_, true, false) => Duration::ZERO,
-        };
         for (order, since) in &self.model.startable {
             let job = &self.stored.jobs[order];
+            let waits_from = self.model.changed_at.max(*since);
+            let start_timeout = START_TIMEOUT.max(self.model.start_timed_out_at.since(waits_from));
+            let usual = match (is_doubtful, calls.is_empty(), view.failure.is_some()) {
+                (true, false, _) => RESPONSE_TIMEOUT + REVIEW_INTERVAL,
+                (_, _, true) => BACKOFF_MAX,
+                (_, false, false) => start_timeout + WAKE_TIMEOUT,
+                (_, true, false) => Duration::ZERO,
+            };
             // The place may be kept for the polling worker.
             let wait_max = if *job.queue == *SHARED { usual + CLAIM_AFTER_POLL } else { usual };
-            let waited = now.since(self.model.changed_at.max(*since));
+            let waited = now.since(waits_from);
             demand!(waited < wait_max, "{view:?} is not called after {waited:?} for {job:?}");
         }
         Ok(())
