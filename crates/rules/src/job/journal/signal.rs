@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::index::Wanted;
 use super::{Place, StepKind, StepRow, StepState, StepView};
 use crate::apply::RuleResult;
-use crate::id::QueueNumber;
+use crate::id::{QueueNumber, Sequence};
 use crate::job::limits::{NAME_BYTES_MAX, OUTPUT_BYTES_MAX};
 use crate::job::request::check::{check_bytes, check_text};
 use crate::job::transaction::{Job, Transaction};
@@ -166,9 +166,9 @@ impl Transaction<'_> {
         self.last_ref(&first.heirs(QueueNumber::NONE))?.map_or(Ok(None), |heir| self.load_heir(heir))
     }
 
-    /// Returns the oldest heirs of all the jobs that have had an ID.
-    pub(super) fn heirs_of(&mut self, first: &SentAs) -> RuleResult<Vec<Job>> {
-        let heirs = self.refs(&first.heirs(QueueNumber::NONE), None, HEIRS_READ)?;
+    /// Returns the first heirs since `after` of all the jobs that have had an ID.
+    pub(super) fn heirs_of(&mut self, first: &SentAs, after: Sequence) -> RuleResult<Vec<Job>> {
+        let heirs = self.refs(&first.heirs(QueueNumber::NONE), Some(after), HEIRS_READ)?;
         Ok(self.each(heirs, Self::load_heir)?.into_iter().flatten().collect())
     }
 
