@@ -401,7 +401,8 @@ impl Transaction<'_> {
         row.outage_since = None;
         row.add_retries(has_failed.into());
         self.start(&mut next, job.row.start_at.max(self.now));
-        if let Some(refusal) = self.save(Some(job), Some(&next))? {
+        let save = |transaction: &mut Self, next: &Job| transaction.save(Some(job), Some(next));
+        if let Some(refusal) = self.store_past_blocked(&mut next, save)? {
             return Err(Stop::Rejected(Rejection::JobConflict(job.row.id, refusal)));
         }
         self.announce(job, None);

@@ -105,6 +105,29 @@ impl Transaction<'_> {
         Ok(digest.is_none() || digest != job.row.payload_digest)
     }
 
+    /// Stores a job that is retried, resumed or redriven. A child without a key passes a blocked job that refuses it, since
+    /// that job may depend on its caller.
+    pub(in crate::job) fn store_past_blocked(
+        &mut self,
+        job: &mut Job,
+        store: impl Fn(&mut Self, &Job) -> RuleResult<Option<Refusal>>,
+    ) -> RuleResult<Option<Refusal>> {
+        let Some(refusal) = store(self, job)? else { return Ok(None) };
+        let may_pass =
+            refusal.reason == RefusalReason::Policy && job.row.key.is_none() && job.row.called_by().is_some();
+        if !may_pass
+            || !self.load_stored(&job.queue, refusal.existing)?.is_some_and(|other| other.is_blocked())
+        {
+            return Ok(Some(refusal));
+        }
+        job.edit().waits_for_key = true;
+        let refusal = store(self, job)?;
+        if refusal.is_none() {
+            self.make_way_for_waiters(&job.queue)?;
+        }
+        Ok(refusal)
+    }
+
     /// Makes a blocked holder of the empty key wait for that key, if others do. It may be blocked on them.
     pub(in crate::job) fn make_way_for_waiters(&mut self, queue: &Arc<JobQueueRow>) -> RuleResult<()> {
         if queue.policy != Policy::Exclusive || self.first_ref(&waiters_in(queue))?.is_none() {

@@ -148,7 +148,7 @@ impl Transaction<'_> {
             heir.edit().debounced = true;
             heir.edit().behind = self.is_behind(&failed)?;
         }
-        self.admit(heir, payload)
+        self.store_past_blocked(heir, |transaction, heir| transaction.admit(heir, payload))
     }
 
     /// Marks a failed job as redriven. In its own FIFO queue, its heir takes the key, so that no later job overtakes it.

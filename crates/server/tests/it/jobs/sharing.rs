@@ -337,6 +337,54 @@ async fn a_child_does_not_wait_for_a_job_that_is_blocked_on_its_parent() {
 }
 
 #[tokio::test]
+async fn a_child_that_is_queued_again_by_hand_passes_a_blocked_job() {
+    for policy in ["exclusive", "short", "stately"] {
+        for way in ["retry", "resume", "repair", "redrive"] {
+            let jobs = with_policy(policy).await;
+            jobs.create("dead", json!({})).await;
+            jobs.apply(json!({ "options": { "dead_letter": "dead" } })).await;
+            let (parent, child) = call(&jobs, json!({ "data": "child" })).await;
+            if way == "resume" {
+                assert!(jobs.settle("cancel", &child).await);
+            } else {
+                jobs.finish_next("fail", "no").await;
+            }
+            let of_parent = json!({ "jobs": [{ "id": parent["id"] }] });
+            jobs.call_on("parents", "fail", of_parent.clone()).await.ok();
+            jobs.batch(json!({ "jobs": [{ "queue": "parents", "delay": "1h" }], "seal": true })).await;
+
+            match way {
+                "redrive" => _ = jobs.call_on("dead", "redrive", json!({})).await.ok(),
+                "repair" => {
+                    let path = format!("/v1/jobQueues/q/jobs/{}:repair", child.as_str().expect("an ID"));
+                    jobs.server.post(&path, json!({ "data": "child" })).await.ok();
+                }
+                verb => assert!(jobs.settle(verb, &child).await, "{policy}, {way}"),
+            }
+            let jobs = jobs.restart(0).await;
+            assert_eq!(jobs.try_send(json!({})).await["created"], false, "{policy}, {way}");
+            assert_eq!(jobs.finish_next("complete", "done").await["data"], "child", "{policy}, {way}");
+            assert_eq!(jobs.try_send(json!({})).await["created"], false, "{policy}, {way}");
+
+            jobs.call_on("parents", "retry", of_parent).await.ok();
+            let again = json!({ "jobs": [{ "queue": "q", "data": "child" }] });
+            let parent = jobs.take("parents").await;
+            jobs.start_call(&parent, again).await.ok();
+            assert_eq!(jobs.outcomes(&parent).await[0]["output"], "done", "{policy}, {way}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_blocked_job_refuses_the_retry_of_a_job_that_no_call_sent() {
+    let jobs = with_policy("exclusive").await;
+    let id = jobs.send(json!({})).await;
+    jobs.finish_next("fail", "no").await;
+    jobs.batch(json!({ "jobs": [{ "queue": "parents" }], "seal": true })).await;
+    assert_eq!(jobs.call("retry", json!({ "jobs": [{ "id": id }] })).await.json()["code"], "job_conflict");
+}
+
+#[tokio::test]
 async fn a_final_job_does_not_keep_the_empty_key_from_its_member_after_a_change_of_policy() {
     let id = "019b5780-7c00-7000-8000-000000000001";
     for policy in ["exclusive", "short", "stately"] {

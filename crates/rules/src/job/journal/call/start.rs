@@ -405,6 +405,7 @@ impl Transaction<'_> {
             return self.await_instead(caller, &job.queue, refusal.existing).map(Some);
         }
         saved?;
+        let awaited = self.load(&job.queue, job.reference())?.unwrap_or(awaited);
         self.start_own(caller, awaited).map(Some)
     }
 
