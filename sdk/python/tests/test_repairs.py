@@ -196,6 +196,31 @@ def test_a_step_that_the_new_input_does_not_need_can_be_discarded_alone(local, d
     assert service.counts() == {"vat": (1, 1), "charge": (1, 1), "ship": (2, 2)}
 
 
+def test_after_a_retry_of_a_named_step_a_retry_from_it_discards_what_followed_it_in_that_run(local, drain, service):
+    @local.workflow(retry_limit=0)
+    async def order():
+        job = current_workflow()
+
+        async def book():
+            try:
+                await job.astep("book", service.do, "fragile")
+            finally:
+                await job.acall_all("release", [])
+
+        await asyncio.gather(job.areceive_signal("approval"), book())
+        await job.astep("ship", service.do, "bad")
+
+    service.is_down = True
+    handle = order.enqueue()
+    assert drain() and handle.get().state == "failed"
+    service.is_down = False
+    assert handle.retry(steps=["book"]) and drain() and handle.send_signal("approval") and drain()
+    assert handle.retry(from_step="book")
+    assert [step.name for step in handle.steps() if step.kind != "signal"] == ["approval"]
+    assert drain() and handle.get().state == "failed"
+    assert service.counts() == {"book": (3, 2), "ship": (2, 1)}
+
+
 def test_a_cancelled_job_is_resumed_and_its_discarded_wait_needs_a_new_signal(local, drain):
     @local.workflow
     def approve():

@@ -293,6 +293,30 @@ describe('repair', { concurrency: true }, () => {
     assert.match(await (await task.enqueue()).result(), /^invalid_state: .*active/)
   })
 
+  test('after a retry of a named step, a retry from it discards what followed it in that run', async () => {
+    let place = 'bad'
+    const { task } = await deploy(async (_, job, act) => {
+      const approval = job.receiveSignal('approval')
+      await act('book', () => unlessBad(place)).finally(() => job.callAll('release', []))
+      await approval
+      await act('ship', () => unlessBad('bad'))
+    })
+    const order = await failed(task)
+    place = 'good'
+    await order.retry({ steps: ['book'] })
+    await waiting(order, 'wait')
+    await order.sendSignal('approval')
+    await assert.rejects(order.result(), { code: 'job_failed' })
+    await order.retry({ fromStep: 'book' })
+    await assert.rejects(order.result(), { code: 'job_failed' })
+    const steps = (await order.steps()).filter(({ kind }) => kind !== 'signal')
+    const { repairs } = await order.get()
+    assert.deepEqual(
+      [repairs[0].discardedCount, steps.map(({ name }) => name)],
+      [3, ['approval', 'book', 'release', 'ship']]
+    )
+  })
+
   test('a handle of millpond/edge repairs a job, also with null as its input', async () => {
     const { task } = await deploy((input) => [unlessBad(input)], { kind: 'task' })
     const handle = await failed(task, 'bad')

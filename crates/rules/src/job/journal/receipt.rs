@@ -42,7 +42,11 @@ impl Transaction<'_> {
     fn receive(&mut self, job: &Job, old: &StepView, new: &NewStep) -> RuleResult<StepStored> {
         let mut step = old.clone();
         step.edit().order = new.order;
-        step.edit().is_optional = false;
+        if old.row.is_optional {
+            // Every later run needs it, and a repair must know where this run has called it.
+            step.edit().is_optional = false;
+            step.edit().started_after = new.started_after.or_else(|| new.order?.checked_sub(1));
+        }
         if new.replay.is_some() {
             step.long_replay = step.edit().set_replay(new.replay.as_ref());
         }

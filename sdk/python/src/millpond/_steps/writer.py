@@ -179,9 +179,13 @@ class Writer:
 
 
 def _implies_start(item: Wire, call: Call) -> bool:
-    """Returns whether it updates an entry, or is the result of a step that started after the outcome before its own."""
+    """Returns whether it updates an entry, or is the result of a step that started after the outcome before its own.
+
+    The stored start of an optional entry is from before a manual retry, so it does not count.
+    """
+    is_stored = "number" in item and not call.entry.get("optional")
     is_result = call.key.kind == "run" and "error" not in item
-    return "number" in item or (is_result and item.get("order") == call.started_after + 1)
+    return is_stored or (is_result and item.get("order") == call.started_after + 1)
 
 
 def _read_item(call: Call) -> Wire:

@@ -167,7 +167,8 @@ class MemoryJournal:
             self.advance()
         else:
             step |= {name: item[name] for name in ("order", "replay") if name in item}
-            step.pop("optional", None)
+            if step.pop("optional", False):
+                step["started_after"] = item.get("started_after", item["order"] - 1)
         return {"outcome": "stored", "step": step}
 
     def _exchange_signal(self, wait: Wire, item: Wire) -> Wire:

@@ -150,8 +150,10 @@ export class Call implements Source {
 
   write(fields: Omit<Write, keyof StepKey>): Write {
     const { kind, name, occurrence, startedAfter } = this
+    // The stored start of an optional step is from before a manual retry.
+    const isStored = fields.number !== undefined && !this.stored?.optional
     // The server assumes that a step with an order started after the one before.
-    const isKnown = fields.number !== undefined || fields.order === startedAfter + 1
+    const isKnown = isStored || fields.order === startedAfter + 1
     return { kind, name, occurrence, started_after: isKnown ? undefined : startedAfter, ...fields }
   }
 

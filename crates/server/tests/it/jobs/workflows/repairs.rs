@@ -359,3 +359,30 @@ async fn a_redrive_keeps_the_keys_of_a_repair_and_only_its_new_job_can_be_repair
     let heir_id = heir["id"].as_str().expect("an ID");
     assert!(refusal["detail"].as_str().expect("text").ends_with(heir_id), "{refusal}");
 }
+
+#[tokio::test]
+async fn an_optional_step_starts_where_the_run_that_receives_it_has_called_it() {
+    let following = receipt("approval", 2, 4);
+    let parallel = with(following.clone(), "started_after", 0);
+    for (received, discarded) in [(following, json!(["book", "approval"])), (parallel, json!(["book"]))] {
+        let jobs = Jobs::with(json!({})).await;
+        jobs.send(json!({})).await;
+        let job = jobs.fetch_version(1).await;
+        jobs.write(&job, final_failure("book")).await;
+        jobs.write(&job, receipt("book", 0, 1)).await;
+        jobs.write(&job, success("log", 2)).await;
+        let wait =
+            json!({ "kind": "wait", "name": "approval", "duration": "1h", "order": 0, "started_after": 2 });
+        jobs.write(&job, wait).await;
+        jobs.server.post(&path(&job["id"], ":signal"), json!({ "name": "approval" })).await.ok();
+        jobs.fail_for_good(&job).await;
+
+        jobs.call("retry", json!({ "jobs": [{ "id": job["id"], "steps": ["book"] }] })).await.ok();
+        let again = jobs.fetch_version(1).await;
+        jobs.write(&again, with(success("book", 3), "started_after", 0)).await;
+        jobs.write(&again, received).await;
+        jobs.fail_for_good(&again).await;
+        let plan = jobs.repair(&job, json!({ "from_step": "book", "validate_only": true })).await.ok();
+        assert_eq!(field(&plan["discarded"], "name"), discarded);
+    }
+}
