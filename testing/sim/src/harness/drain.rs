@@ -118,6 +118,8 @@ impl World {
     /// read or has a trigger.
     fn leave_unused(&mut self) -> Verdict {
         self.auditor.deletes_unused = true;
+        // The engine's time can be hours ahead of a wall clock that has been corrected.
+        self.driver.clock.pass_all_history(0, self.highest_stamp);
         self.leave_unused_but_fed()?;
         let groups = self.auditor.names.keys().filter(|name| kind_of(name) == Kind::Group);
         for group in groups.cloned().collect::<Vec<_>>() {

@@ -66,6 +66,13 @@ fn every_acknowledged_operation_survives_a_power_cut() {
 }
 
 #[test]
+fn a_seed_whose_clock_is_corrected_by_five_hours_passes() {
+    if let Err(failure) = run_with_power_cuts(1_901, Trace::default(), Synchronous::Full) {
+        panic!("{failure}");
+    }
+}
+
+#[test]
 fn a_store_that_never_flushes_fails_the_checks() {
     let mut missed = Vec::new();
     for seed in 0..SEEDS_UNFLUSHED {
