@@ -17,7 +17,7 @@ use crate::outcome::Rejection;
 use crate::planted;
 use crate::state::Totals;
 
-/// The most redriven copies of one ID that a lookup reads. Only an ID that is often reused has more.
+/// How many redriven copies of one ID a lookup reads at a time. Only an ID that is often reused has more.
 const HEIRS_READ: usize = 32;
 
 /// Arguments of [`crate::JobCommand::Signal`].
@@ -166,10 +166,22 @@ impl Transaction<'_> {
         self.last_ref(&first.heirs(QueueNumber::NONE))?.map_or(Ok(None), |heir| self.load_heir(heir))
     }
 
-    /// Returns the first heirs since `after` of all the jobs that have had an ID.
-    pub(super) fn heirs_of(&mut self, first: &SentAs, after: Sequence) -> RuleResult<Vec<Job>> {
-        let heirs = self.refs(&first.heirs(QueueNumber::NONE), Some(after), HEIRS_READ)?;
-        Ok(self.each(heirs, Self::load_heir)?.into_iter().flatten().collect())
+    /// Looks for a wanted heir, created since `after`, among those of all the jobs that have had an ID.
+    pub(super) fn find_heir(
+        &mut self,
+        first: &SentAs,
+        mut after: Sequence,
+        is_wanted: impl Fn(&Job) -> bool,
+    ) -> RuleResult<Option<Job>> {
+        loop {
+            let page = self.refs(&first.heirs(QueueNumber::NONE), Some(after), HEIRS_READ)?;
+            let Some(last) = page.last() else { return Ok(None) };
+            after = last.order;
+            let found = self.each(page, Self::load_heir)?.into_iter().flatten().rfind(&is_wanted);
+            if found.is_some() {
+                return Ok(found);
+            }
+        }
     }
 
     fn load_heir(&mut self, heir: JobRef) -> RuleResult<Option<Job>> {

@@ -100,17 +100,23 @@ async fn a_call_finds_its_redriven_child_after_another_job_with_that_id_was_redr
     let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
     jobs.create("dead", json!({})).await;
     let id = json!("00000000-0000-7000-8000-000000000001");
-    for _ in 0..40 {
-        jobs.send(json!({ "id": id, "data": "earlier", "dead_letter": "dead" })).await;
-        assert!(jobs.settle("fail", &id).await && jobs.settle("delete", &id).await);
-        jobs.call_on("dead", "redrive", json!({})).await.ok();
-        jobs.finish_next("complete", 0).await;
-    }
+    jobs.create("others", json!({})).await;
+    // These fill more than one page of the lookup.
+    let redrive_others = async || {
+        for _ in 0..40 {
+            jobs.send(json!({ "id": id, "data": "earlier", "dead_letter": "others" })).await;
+            assert!(jobs.settle("fail", &id).await && jobs.settle("delete", &id).await);
+            jobs.call_on("others", "redrive", json!({})).await.ok();
+            jobs.finish_next("complete", 0).await;
+        }
+    };
+    redrive_others().await;
     let call = json!({ "jobs": [{ "queue": "q", "id": id, "data": "child", "dead_letter": "dead" }] });
     let parent = jobs.started_job().await;
     jobs.await_call(&parent, call.clone()).await;
     assert!(jobs.settle("fail", &id).await && jobs.settle("fail", &parent["id"]).await);
     assert!(jobs.settle("delete", &id).await);
+    redrive_others().await;
     jobs.call_on("dead", "redrive", json!({})).await.ok();
     let heir = jobs.next_job().await;
 

@@ -421,7 +421,7 @@ impl Transaction<'_> {
         let is_latest = |job: &Job| job.row.redriven_as().is_none() && is_same(job);
         let job = match newest.filter(is_latest) {
             // The newest heir may continue a later job with the same ID.
-            None if !outcome.existing => self.heirs_of(first, id)?.into_iter().rfind(is_latest),
+            None if !outcome.existing => self.find_heir(first, id, is_latest)?,
             job => job,
         };
         self.core.check_reach(job.iter().map(|job| job.queue.queue))?;
