@@ -77,6 +77,27 @@ for (const throws of [false, true]) {
   })
 }
 
+test('a race that has another winner after a resume logs it, and repeats no other line', async (t) => {
+  const app = newApp(t)
+  const child = app.task(newName(), { retryLimit: 0, logFailures: false }, () => assert.fail('bug'))
+  const lost = Promise.withResolvers()
+  const task = app.task(newName(), async (_, job) => {
+    job.log('the step')
+    const later = job.receiveSignal('go')
+    const slow = job.step('slow', () => lost.promise).then(() => (job.log('the step has ended'), 'the step'))
+    // Nothing depends on the call's failure, so the next run receives it after the step's result.
+    job.log(await Promise.race([job.call('child', child.prepare()).catch(() => 'the call'), slow]))
+    lost.resolve()
+    await later
+  })
+  await work(app)
+  const handle = await task.enqueue()
+  await lost.promise
+  await eventually('it is suspended', async () => (await handle.get()).state === 'created')
+  await handle.sendSignal('go')
+  assert.deepEqual(await linesOf(handle), ['the step', 'the call', 'the step has ended', 'the step'])
+})
+
 test("a step's retry logs again, and the code before it does not", async (t) => {
   const app = newApp(t)
   let tries = 0

@@ -15,7 +15,7 @@ import type { Session } from '../worker/session.js'
 import type { Settlement, StepFailure } from '../worker/settlement.js'
 import { HandlerSteps } from '../worker/steps/handler-steps.js'
 import { LeaseJournal } from '../worker/steps/journal.js'
-import { Logbook } from '../worker/steps/logbook.js'
+import { Logbook, readGap, type Gap } from '../worker/steps/logbook.js'
 import { CallRequests } from './calls/requests.js'
 import type { Calls } from './calls/types.js'
 import { batchOfAttempt, type JobBatch } from './job-batches/handle.js'
@@ -146,17 +146,23 @@ export function jobKind<Data>(
     const openJournal = (workflow?: WorkflowVersion) =>
       new LeaseJournal(session, attempt, (journal) => new CallRequests(session, lease, journal), workflow)
     let steps: HandlerSteps
+    let gap: Gap | undefined
     try {
       const undecoded = decodingErrorOf(job)
       if (undecoded) throw undecoded
       const hasJournal = job.stepCount || job.repaired || job.hasInput || job.source?.hasInput
-      steps = new HandlerSteps(openJournal, hasJournal ? await openJournal().load() : undefined)
+      const stored = hasJournal ? await openJournal().load() : undefined
+      if (stored && job.resumed) {
+        gap = await readGap(lease, stored.steps)
+        openJournal().throwIfEnded()
+      }
+      steps = new HandlerSteps(openJournal, stored)
     } catch (error) {
       if (!(error instanceof CodecError)) throw error
       return [rejection((await postpone?.(lease, error)) ?? error)]
     }
     const { step, sleepFor, sleepUntil, receiveSignal, call, callAll, race, sleep, waitForSignal } = steps.calls
-    const logbook = job.resumed ? new Logbook(steps, lease) : undefined
+    const logbook = job.resumed ? new Logbook(steps, lease, gap) : undefined
     // A spread is slower.
     const context = withSignal<WorkContext & Steps & Waits & Calls & Emitter>(attempt, {
       step,

@@ -425,7 +425,7 @@ function hasOnlySteps({ progress, logs, dropped_count, chunks, warnings }: Repor
 }
 
 /** Returns a copy without lone surrogates, which does not keep a long line in memory as a slice would. */
-function truncated(line: string, limit = LINE_BYTES_MAX): string {
+export function truncated(line: string, limit = LINE_BYTES_MAX): string {
   const bytes = Buffer.byteLength(line)
   if (bytes <= limit) return Buffer.from(line).toString()
   const note = `… (truncated from ${bytes} bytes)`

@@ -27,6 +27,7 @@ export class MemoryServer {
   steps = []
   /** No wait gets one of these, unless it asks for it by number. */
   refusedSignals = []
+  logs = []
   state = 'ready'
   retryCount = 0
   workflow
@@ -127,9 +128,9 @@ export class MemoryServer {
   }
 
   #read() {
-    const { retryCount: retry_count, workflow } = this
+    const { retryCount: retry_count, workflow, logs } = this
     const state = this.state === 'ready' || this.state === 'suspended' ? 'created' : this.state
-    return { id: 'job', queue: 'q', state, retry_count, retry_limit: RETRY_LIMIT, expire_in: '900s', workflow }
+    return { id: 'job', queue: 'q', state, retry_count, retry_limit: RETRY_LIMIT, expire_in: '900s', workflow, logs }
   }
 
   #settle(verb, { wait_for, failed_steps = [], departed }, isTerminal) {
@@ -173,13 +174,14 @@ export class MemoryServer {
   }
 
   /** Takes one child of each request, so that a fault can interrupt a short upload. */
-  #call({ name, occurrence, total, offset, jobs, timeout, replay, workflow }) {
+  #call({ name, occurrence, total, offset, jobs, timeout, replay, workflow, started_after }) {
     this.workflow ??= workflow
     const key = { kind: 'call', name, occurrence }
     let step = this.#find(key)
     if (!step || step.superseded) {
       const number = step?.number ?? this.steps.length
       step = { ...key, number, order: 0, state: 'pending', start_time: this.#time(), call: { total, started: 0 } }
+      step.started_after = started_after
       this.steps[number] = step
       if (workflow) step.replay = replay
       this.#children[number] ??= []

@@ -99,8 +99,11 @@ class Run {
   #seenBefore = new Map()
   /** By name, the site of a failure that has read its key, until a step of that name, a sleep, a wait or a call follows it. */
   #unrepeated = new Map()
+  /** The keys that a failed step has read. A retry after a wait shares the key of that step. */
+  #readKeys = new Set()
   #loop = { stopProgress() {}, cutOff() {}, completeWithFetch() {}, keepSlot: () => () => {}, onOutlived() {} }
   #world
+  #lease
 
   constructor(world, number) {
     this.#world = world
@@ -109,7 +112,11 @@ class Run {
     const owner = { session, queue: 'q', report() {}, timeoutMs: ({ expireInMs }) => expireInMs, loop: this.#loop }
     const kind = jobKind(session, (leased, job) => this.#handle(leased, job))
     const attempt = new Attempt(owner, kind, [world.server.fetch(String(number))], world.clock.now(), 'run')
-    attempt.leases[0].reporter.log = (line) => this.#lines.push(line)
+    this.#lease = attempt.leases[0]
+    this.#lease.reporter.log = (text) => {
+      this.#lines.push(text)
+      if (this.state !== 'over') world.server.logs.push({ text, attempt: world.server.retryCount + 1 })
+    }
   }
 
   query(ms) {
@@ -137,7 +144,9 @@ class Run {
     const see = (outcome) => {
       this.unstarted.delete(site)
       // A branch that has lost a `Promise.race` can get its outcome after the handler has returned, and logs it then.
-      if (this.state !== 'running' && this.state !== 'returned') return
+      // The log closes when the worker begins to settle the job, which is before the server sees that request.
+      const canLogLate = this.state === 'returned' && this.#lease.reporter !== undefined
+      if (this.state !== 'running' && !canLogLate) return
       if (this.state === 'running') {
         this.#seen.push({ site, outcome })
         this.#check((checker) => checker.saw(this.#seen))
@@ -216,8 +225,9 @@ class Run {
       if (tries <= failures)
         throw Object.assign(new RangeError(`try ${tries} of ${site}`), {
           site,
+          key,
           isFinal: retries !== undefined,
-          readKey: !ignoresKey
+          readKey: !ignoresKey || this.#readKeys.has(key)
         })
       return { site, tries }
     }
@@ -227,6 +237,7 @@ class Run {
       (value) => (check(value), value),
       (error) => {
         check(error)
+        if (error.readKey) this.#readKeys.add(error.key)
         if (error.readKey && !error.isFinal) this.#unrepeated.set(name, site)
         return Promise.reject(error)
       }

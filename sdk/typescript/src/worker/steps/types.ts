@@ -52,6 +52,8 @@ export interface Replay {
 export interface StoredStep extends JobStep {
   /** The position at which the handler received the outcome, or 0 if it has not. Version 0.4 stores none. */
   order?: number
+  /** The greatest order that the handler had received when it called this. Default: the one before its own. */
+  startedAfter?: number
   replay?: Replay
   signalTime?: Date
   signalNumber?: number
