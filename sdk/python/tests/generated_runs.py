@@ -29,6 +29,10 @@ def roots(error):
     return roots(error.__cause__) if isinstance(error, Wrapped) else [error]
 
 
+def is_refused_repeat(error):
+    return str(error).startswith(f"step {KEYED!r} was called again")
+
+
 class Oracle:
     """What the handler has seen. It knows nothing about the journal."""
 
@@ -178,10 +182,13 @@ class World(Simulation):
 
     def ends_with(self, settlement):
         errors = roots(self.execution.error) if self.execution.error else []
-        if errors and str(errors[0]).startswith(f"step {KEYED!r} was called again"):
+        if errors and is_refused_repeat(errors[0]):
             # It overrules the task's own error.
             self.passed_on = set()
             errors = []
+        elif any(isinstance(each, Declined) for each in errors):
+            # A TaskGroup raises the refusal together with the failure that it would have repeated.
+            errors = [each for each in errors if not is_refused_repeat(each)]
         self.oracle.expect(all(isinstance(each, EXPECTED) for each in errors), repr(errors))
         if errors and all(isinstance(each, CallError | CallTimeoutError) for each in errors):
             self.oracle.expect(settlement.verb == "terminal", f"a retry is spent on {errors}")
