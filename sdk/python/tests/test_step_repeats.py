@@ -7,7 +7,7 @@ import pytest
 from simulation import Simulation
 from support import failure
 
-from millpond import current_job, current_step
+from millpond import MillpondError, SnoozeError, TerminalError, current_job, current_step
 
 AT_ONCE = {"retry_delay": 0, "retry_backoff": False}
 
@@ -60,6 +60,53 @@ def test_a_loop_that_swallows_errors_gives_no_item_the_key_of_another_and_its_re
     handle = pay_all.enqueue()
     drain()
     assert (handle.get().state, handle.get().retry_count, provider.charged) == ("completed", 3, "abcd")
+
+
+def repeat_in_a_task_group(local, error, wraps, **options):
+    """Enqueues a task whose step raises `error` once, and is repeated by the two branches that this cancels."""
+    keys = []
+
+    def charge():
+        keys.append(current_step().idempotency_key)
+        if len(keys) == 1:
+            raise error
+
+    async def clean_up(name):
+        try:
+            await current_job().astep(name, asyncio.sleep, 0.01)
+        finally:
+            try:
+                await current_job().astep("charge", charge)
+            except BaseException as refusal:
+                if wraps and len(keys) == 1:
+                    raise RuntimeError("cannot clean up") from refusal
+                raise
+
+    @local.task(**AT_ONCE, **options)
+    async def pay():
+        async with asyncio.TaskGroup() as group:
+            group.create_task(current_job().astep("charge", charge))
+            group.create_task(clean_up("refused"))
+            group.create_task(clean_up("interrupted"))
+
+    return pay.enqueue(), keys
+
+
+@pytest.mark.parametrize("wraps", [False, True])
+@pytest.mark.parametrize(
+    ("error", "options"),
+    [(SnoozeError(0), {"retry_on": ConnectionError}), (ConnectionError(), {"no_retry_on": MillpondError})],
+)
+def test_a_refused_repeat_in_a_task_group_is_retried_like_any_other(local, drain, error, options, wraps):
+    handle, keys = repeat_in_a_task_group(local, error, wraps, **options)
+    drain()
+    assert (handle.get().state, handle.get().retry_count, keys[1]) == ("completed", 1, keys[0])
+
+
+def test_a_terminal_error_in_a_task_group_comes_before_a_refused_repeat(local, drain):
+    handle, keys = repeat_in_a_task_group(local, TerminalError("the card is stolen"), wraps=True)
+    drain()
+    assert (handle.get().state, len(keys)) == ("failed", 1)
 
 
 def test_parallel_items_that_share_a_name_each_keep_their_key():

@@ -71,6 +71,17 @@ class Failures:
         calls = [self.raised.call_of(each) for each in leaves(error)]
         return any(call and call.key.kind == "run" and call.state == "absent" for call in calls)
 
+    def outranks_refusal(self, error: BaseException | None) -> bool:
+        """A group can hold the refusal too, even wrapped. It then ends the job only if another member forbids a retry."""
+        refusal = self._gate.refusal
+        if error is None or refusal is None or self._gate.verdict is not refusal:
+            return False
+        members = leaves(error)
+        rules = self._gate.attempt.rules
+        if rules.retries(error) or all(self.raised.call_of(each) for each in members):
+            return True
+        return any(rules.forbids_retry(each) for each in members if each is not refusal)
+
     def is_final(self, error: BaseException) -> bool:
         """Returns whether an automatic retry would only get the same failures again."""
         calls = self._rules.passed_on(error, self.raised)

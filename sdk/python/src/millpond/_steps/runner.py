@@ -241,7 +241,7 @@ class Steps:
     def raise_verdict(self, error: BaseException | None) -> None:
         """Overrules the task's result or `error`, unless a step raised that before a suspension or its repeat."""
         verdict = self.gate.verdict
-        may_yield = isinstance(verdict, JobSuspended) or verdict is self.gate.refusal
+        may_yield = isinstance(verdict, JobSuspended) or self.failures.outranks_refusal(error)
         if may_yield and error is not None and self.failures.is_unsaved_step_error(error):
             is_unwinding = any(isinstance(each, JobSuspended) for each in leaves(error))
             if not is_unwinding or self.writer.is_older_server:
