@@ -106,6 +106,26 @@ def test_a_check_reports_a_waiting_job_exactly_if_resuming_it_departs(for_all):
         CheckedWorld(scenario).check()
 
 
+@pytest.mark.parametrize(
+    "data",
+    [
+        pytest.param(
+            "000000f406b40006019f000166000000000000000000060106890005000600004df200000000004e0700000700000000000001b7",
+            id="returned",
+        ),
+        pytest.param(
+            "00000078063b0006e49e06000000c900000000000603cf020200001f2a06070000052004c520000000000006007e001b02",
+            id="raised",
+        ),
+    ],
+)
+def test_a_departure_names_the_removed_step_and_not_one_that_waits_for_it(data, monkeypatch):
+    monkeypatch.setattr("millpond._calls.upload.JOBS_PER_REQUEST", 1)
+    world = CheckedWorld(read_workflow(bytes.fromhex(data)))
+    world.check()
+    assert world.change == "removed" and repr(world.site) in str(world.execution.error)
+
+
 def test_a_workflow_keeps_its_properties_on_a_server(server, monkeypatch):
     monkeypatch.setattr("millpond._steps.resume_cost._STEPS_MIN", 2)
 

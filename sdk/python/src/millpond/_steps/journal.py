@@ -41,6 +41,8 @@ class Journal:
         ordered = [(step["order"], key_of(step)) for step in steps if step.get("order") and not step.get("superseded")]
         self._expected: list[tuple[float, StepKey]] = sorted(ordered, reverse=True)
         self._required: list[tuple[float, StepKey]] = []
+        self._starts: dict[StepKey, tuple[float, float]] = {}
+        """For each required entry, the order after which an earlier run asked for it, and its own."""
         self._grace = 0.0
         self._last_order: int = max(ordered)[0] if ordered else 0
         superseded = [step["order"] for step in steps if step.get("order") and step.get("superseded")]
@@ -103,6 +105,7 @@ class Journal:
         # An outcome can cancel a slow branch, so it waits for the entries that an earlier run had asked for before it.
         requests = [(min(step.get("started_after", math.inf) + 0.5, places[key]), key) for key, step in entries.items()]
         self._expected = sorted(self._required + requests, reverse=True)
+        self._starts = {key: (entries[key].get("started_after", place - 1), place) for key, place in places.items()}
         self._grace = grace
 
     def first_missing(self, below: float = math.inf) -> StepKey | None:
@@ -110,6 +113,11 @@ class Journal:
         while self._required and self._required[-1][1] in self._claimed:
             self._required.pop()
         return self._required[-1][1] if self._required and self._required[-1][0] < below else None
+
+    def first_unrequested(self) -> StepKey | None:
+        """Returns the missing entry that an earlier run asked for first. The others may only be waiting for it."""
+        missing = (key for key in self._starts if key not in self._claimed)
+        return min(missing, key=lambda key: self._starts[key], default=None)
 
     @property
     def grace(self) -> float:

@@ -118,7 +118,7 @@ class StrictRules:
         self._places.note_begin()
 
     def check_end(self, error: Exception | None) -> None:
-        if missing := self._journal.first_missing():
+        if missing := self._journal.first_unrequested():
             self._depart(missing, "returned" if error is None else f"raised {type(error).__name__}", error)
         if error is not None and isinstance(chosen_outcome(error), SnoozeError):
             self._gate.fail(
