@@ -254,7 +254,20 @@ class Proxy(http.server.ThreadingHTTPServer):
         self.target = server.port
         self.paths = []
         self.before = self.after = lambda *_: None
+        self.connections = set()
         threading.Thread(target=self.serve_forever, args=[0.02], daemon=True).start()
+
+    def process_request(self, request, client_address):
+        self.connections.add(request)
+        super().process_request(request, client_address)
+
+    def close_request(self, request):
+        super().close_request(request)
+        self.connections.discard(request)
+
+    def wait_until_idle(self):
+        """A request that its client has dropped, such as a worker's last watch, can still be on its way."""
+        eventually(lambda: not self.connections)
 
     def lose_once(self, suffix, containing=b""):
         lost = []

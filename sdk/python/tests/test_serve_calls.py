@@ -41,9 +41,10 @@ def test_each_run_names_its_call_in_place_of_the_probe_and_before_any_fetch(app,
     function = serve(app)
     for id in ("cold", "warm"):
         job = task.enqueue()
+        proxy.wait_until_idle()
         requests.clear()
         proxy.paths.clear()
-        assert function.call(id=id).worked
+        assert function.call(id=id).worked, job.get()
         assert proxy.paths[0] == "/v1/workers:watch" and "/v1/jobQueues?page_size=1" not in proxy.paths
         assert requests[0] == [id] and requests.count(None) == 1
         assert all(each in ([id], "fetch", None) for each in requests) and ran_once(job)
@@ -53,6 +54,7 @@ def test_no_fetch_precedes_the_acknowledgement_of_the_first_watch(app, serve, pr
     app.task(name="task")(lambda: None)
     function = serve(app)
     assert not function.call().worked
+    proxy.wait_until_idle()
     requests.clear()
     lost = proxy.lose_once(":watch")
     assert not function.call(id="warm").worked and lost
@@ -129,3 +131,30 @@ def test_a_further_run_names_the_call_again(app, serve, proxy, gate, joined, req
     gate.set()
     assert not first.result(WAIT).worked and not second.result(WAIT).worked
     assert ["second"] in requests[requests.index(None) :] and requests.count(None) == 2
+
+
+def test_a_run_takes_the_job_of_its_lost_last_fetch(app, serve, proxy, gate):
+    """The next fetch overtakes the report of the lost one, and no watch tells of the released job in time."""
+    task = app.task(name="task")(lambda: None)
+    overtaken = threading.Event()
+    jobs = []
+
+    def fetch_count():
+        return sum(path.endswith(":fetch") for path in proxy.paths)
+
+    def before(path, body):
+        if path.endswith(":fetch") and fetch_count() == 2:
+            jobs.append(task.enqueue())
+        elif path.endswith(":abandon"):
+            overtaken.wait(WAIT)
+
+    def after(path, response):
+        if path.endswith(":watch") and json.loads(response)["ready"]:
+            gate.wait(WAIT)
+        elif path.endswith(":fetch") and fetch_count() == 3:
+            overtaken.set()
+        return path.endswith(":fetch") and fetch_count() == 2
+
+    proxy.before = before
+    proxy.after = after
+    assert serve(app).call().worked and overtaken.is_set() and ran_once(jobs[0])

@@ -198,3 +198,7 @@ class Fetcher:
             with suppress(MillpondError):
                 await self._link.persist(functools.partial(self._link.post, "/workers:abandon", body))
             del self._abandoned[: len(numbers)]
+        # A fetch that has overtaken the report could not find the released jobs, and a drain would end without them.
+        for source in self.sources:
+            source.is_ready = True
+        self._wake()
