@@ -62,7 +62,7 @@ def test_a_loop_that_swallows_errors_gives_no_item_the_key_of_another_and_its_re
     assert (handle.get().state, handle.get().retry_count, provider.charged) == ("completed", 3, "abcd")
 
 
-def repeat_in_a_task_group(local, error, wraps, **options):
+def repeat_in_a_task_group(local, error, wrapper, **options):
     """Enqueues a task whose step raises `error` once, and is repeated by the two branches that this cancels."""
     keys = []
 
@@ -78,8 +78,8 @@ def repeat_in_a_task_group(local, error, wraps, **options):
             try:
                 await current_job().astep("charge", charge)
             except BaseException as refusal:
-                if wraps and len(keys) == 1:
-                    raise RuntimeError("cannot clean up") from refusal
+                if wrapper and len(keys) == 1:
+                    raise wrapper from refusal
                 raise
 
     @local.task(**AT_ONCE, **options)
@@ -92,21 +92,35 @@ def repeat_in_a_task_group(local, error, wraps, **options):
     return pay.enqueue(), keys
 
 
-@pytest.mark.parametrize("wraps", [False, True])
+@pytest.mark.parametrize("wrapper", [None, RuntimeError("cannot clean up")])
 @pytest.mark.parametrize(
     ("error", "options"),
     [(SnoozeError(0), {"retry_on": ConnectionError}), (ConnectionError(), {"no_retry_on": MillpondError})],
 )
-def test_a_refused_repeat_in_a_task_group_is_retried_like_any_other(local, drain, error, options, wraps):
-    handle, keys = repeat_in_a_task_group(local, error, wraps, **options)
+def test_a_refused_repeat_in_a_task_group_is_retried_like_any_other(local, drain, error, options, wrapper):
+    handle, keys = repeat_in_a_task_group(local, error, wrapper, **options)
     drain()
     assert (handle.get().state, handle.get().retry_count, keys[1]) == ("completed", 1, keys[0])
 
 
 def test_a_terminal_error_in_a_task_group_comes_before_a_refused_repeat(local, drain):
-    handle, keys = repeat_in_a_task_group(local, TerminalError("the card is stolen"), wraps=True)
+    handle, keys = repeat_in_a_task_group(local, TerminalError("the card is stolen"), RuntimeError("cannot clean up"))
     drain()
     assert (handle.get().state, len(keys)) == ("failed", 1)
+
+
+def test_no_retry_on_can_name_the_class_of_a_group_that_holds_a_refused_repeat(local, drain):
+    handle, keys = repeat_in_a_task_group(
+        local, ConnectionError(), RuntimeError("cannot clean up"), no_retry_on=ExceptionGroup
+    )
+    drain()
+    assert (handle.get().state, len(keys)) == ("failed", 1)
+
+
+def test_snoozes_that_replace_a_refused_repeat_use_no_attempt(local, drain):
+    handle, keys = repeat_in_a_task_group(local, SnoozeError(0), SnoozeError(0), retry_on=ConnectionError)
+    drain()
+    assert (handle.get().state, handle.get().retry_count, keys[1]) == ("completed", 0, keys[0])
 
 
 def test_parallel_items_that_share_a_name_each_keep_their_key():

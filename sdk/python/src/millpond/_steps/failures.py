@@ -72,15 +72,16 @@ class Failures:
         return any(call and call.key.kind == "run" and call.state == "absent" for call in calls)
 
     def outranks_refusal(self, error: BaseException | None) -> bool:
-        """A group can hold the refusal too, even wrapped. It then ends the job only if another member forbids a retry."""
+        """A group can hold the refusal too, even wrapped. It then ends the job only if the rest of it forbids a retry."""
         refusal = self._gate.refusal
-        if error is None or refusal is None or self._gate.verdict is not refusal:
+        if error is None or error is refusal or refusal is None or self._gate.verdict is not refusal:
             return False
-        members = leaves(error)
         rules = self._gate.attempt.rules
-        if rules.retries(error) or all(self.raised.call_of(each) for each in members):
+        goes_on = rules.retries(error) or isinstance(chosen_outcome(error), SnoozeError)
+        if goes_on or all(self.raised.call_of(each) for each in leaves(error)):
             return True
-        return any(rules.forbids_retry(each) for each in members if each is not refusal)
+        rest = error.split(lambda each: each is refusal)[1] if isinstance(error, BaseExceptionGroup) else error
+        return rest is not None and rules.forbids_retry(rest)
 
     def is_final(self, error: BaseException) -> bool:
         """Returns whether an automatic retry would only get the same failures again."""
