@@ -54,7 +54,8 @@ class Fetcher:
         self._has_passed_backlog = False
         """Whether the last fetch was for a reported job, while a queue with a backlog waited."""
         self._number = 0
-        self._abandoned: list[int] = []
+        self._abandoned: dict[int, Source] = {}
+        """The lost fetches that the server does not know of yet, by number."""
 
     @property
     def is_idle(self) -> bool:
@@ -175,7 +176,7 @@ class Fetcher:
         if number is not None and not leased_nothing:
             if not self._abandoned:
                 self._link.spawn(self._report_abandoned())
-            self._abandoned.append(number)
+            self._abandoned[number] = source
         if error.code == "unknown_field" and error.field in ("worker", "fetch_number"):
             self._link.fall_back_to_polling()
         elif error.code == "queue_not_found":
@@ -192,13 +193,12 @@ class Fetcher:
             source.retry_at = now() + TRY_TIMEOUT
 
     async def _report_abandoned(self) -> None:
-        while numbers := self._abandoned[:JOBS_PER_REQUEST]:
+        while numbers := list(self._abandoned)[:JOBS_PER_REQUEST]:
             body = {"worker_id": self._link.worker["id"], "fetch_numbers": numbers}
             # If the server refuses, the leases expire.
             with suppress(MillpondError):
                 await self._link.persist(functools.partial(self._link.post, "/workers:abandon", body))
-            del self._abandoned[: len(numbers)]
-        # A fetch that has overtaken the report could not find the released jobs, and a drain would end without them.
-        for source in self.sources:
-            source.is_ready = True
-        self._wake()
+            # A fetch that has overtaken the report could not find the released jobs, and a drain would end without them.
+            for number in numbers:
+                self._abandoned.pop(number).is_ready = True
+            self._wake()
