@@ -15,7 +15,7 @@ from ._attempt.state import add_warning
 from ._client import DEFAULT_SCHEMA, Client
 from ._clock import now
 from ._declarations import Declarations
-from ._errors import CodecError, MillpondError, seconds
+from ._errors import CodecError, MillpondError, TaskInterrupted, leaves, seconds
 from ._events import event_after
 from ._http.connection import Connection
 from ._job_queue import JobQueue
@@ -225,7 +225,7 @@ class TestServer:
         stored = yield from request("GET", job_path)
         if verb != "release":
             yield RunHere(execution.announcement(event_after(verb, job, stored)))
-        if error and (raise_errors or not isinstance(error, Exception | SystemExit)):
+        if error and (raise_errors or _ends_test(error)):
             raise error
         return registry.client.coder.lenient.read_job(stored)
 
@@ -278,6 +278,11 @@ def _decoded(job: Job) -> Job:
         with suppress(CodecError):
             return registry.client.coder.read_job(job.raw)
     return job
+
+
+def _ends_test(error: BaseException) -> bool:
+    """Returns whether it holds an error that is not the job's, such as `KeyboardInterrupt` or `pytest.fail`."""
+    return not all(isinstance(each, Exception | SystemExit | TaskInterrupted) for each in leaves(error))
 
 
 def _registry_for(job: Wire, owner: Registry, candidates: list[Registry]) -> Registry:
