@@ -95,7 +95,11 @@ def repeat_in_a_task_group(local, error, wrapper, **options):
 @pytest.mark.parametrize("wrapper", [None, RuntimeError("cannot clean up")])
 @pytest.mark.parametrize(
     ("error", "options"),
-    [(SnoozeError(0), {"retry_on": ConnectionError}), (ConnectionError(), {"no_retry_on": MillpondError})],
+    [
+        (SnoozeError(0), {"retry_on": ConnectionError}),
+        (ConnectionError(), {"no_retry_on": MillpondError}),
+        (ConnectionError(), {}),
+    ],
 )
 def test_a_refused_repeat_in_a_task_group_is_retried_like_any_other(local, drain, error, options, wrapper):
     handle, keys = repeat_in_a_task_group(local, error, wrapper, **options)
@@ -115,6 +119,13 @@ def test_no_retry_on_can_name_the_class_of_a_group_that_holds_a_refused_repeat(l
     )
     drain()
     assert (handle.get().state, len(keys)) == ("failed", 1)
+
+
+@pytest.mark.parametrize("no_retry_on", [Exception, BaseExceptionGroup])
+def test_no_retry_on_does_not_fail_a_snooze_beside_a_refused_repeat(local, drain, no_retry_on):
+    handle, keys = repeat_in_a_task_group(local, SnoozeError(0), None, no_retry_on=no_retry_on)
+    drain()
+    assert (handle.get().state, keys[1]) == ("completed", keys[0])
 
 
 def test_snoozes_that_replace_a_refused_repeat_use_no_attempt(local, drain):

@@ -156,10 +156,10 @@ class TaskRules:
         is_wanted = isinstance(chosen_outcome(error), RetryAfterError) or _matches(error, self._retry_on)
         return (is_wanted or isinstance(error, CodecError)) and not self.forbids_retry(error)
 
-    def forbids_retry(self, error: BaseException) -> bool:
+    def forbids_retry(self, error: BaseException, *, ignoring: BaseException | None = None) -> bool:
         if isinstance(chosen_outcome(error), TerminalError):
             return True
-        return not isinstance(error, RetryAfterError | CodecError) and _matches(error, self._no_retry_on)
+        return not isinstance(error, RetryAfterError | CodecError) and _matches(error, self._no_retry_on, ignoring)
 
     def is_outage(self, error: BaseException | None) -> bool | None:
         """Returns None if the task leaves that to the server. A failure without an exception is no outage."""
@@ -193,9 +193,11 @@ def _exception_types(field: str, value: object) -> tuple[type[BaseException], ..
     return (*types, TaskTimeout) if Exception in types else types
 
 
-def _matches(error: BaseException, types: tuple[type[BaseException], ...]) -> bool:
+def _matches(
+    error: BaseException, types: tuple[type[BaseException], ...], ignoring: BaseException | None = None
+) -> bool:
     members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
-    return isinstance(error, types) or any(_matches(member, types) for member in members)
+    return isinstance(error, types) or any(_matches(each, types, ignoring) for each in members if each is not ignoring)
 
 
 DEFAULT_RULES = TaskRules(lambda: None)

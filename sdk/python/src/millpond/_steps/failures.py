@@ -4,7 +4,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import NamedTuple
 
-from .._errors import MillpondError, SnoozeError, TerminalError, chosen_outcome, leaves
+from .._errors import MillpondError, SnoozeError, TaskInterrupted, TerminalError, chosen_outcome, leaves
 from .._operation import Operation
 from .._records import Wire, replay_of
 from .._stores.steps import InlineSteps, ServerSteps, StaleLease
@@ -74,14 +74,14 @@ class Failures:
     def outranks_refusal(self, error: BaseException | None) -> bool:
         """A group can hold the refusal too, even wrapped. It then ends the job only if the rest of it forbids a retry."""
         refusal = self._gate.refusal
-        if error is None or error is refusal or refusal is None or self._gate.verdict is not refusal:
+        if error is None or refusal is None or self._gate.verdict is not refusal:
             return False
         rules = self._gate.attempt.rules
         goes_on = rules.retries(error) or isinstance(chosen_outcome(error), SnoozeError)
         if goes_on or all(self.raised.call_of(each) for each in leaves(error)):
             return True
-        rest = error.split(lambda each: each is refusal)[1] if isinstance(error, BaseExceptionGroup) else error
-        return rest is not None and rules.forbids_retry(rest)
+        only_snoozes = all(each is refusal or isinstance(each, SnoozeError | TaskInterrupted) for each in leaves(error))
+        return not only_snoozes and rules.forbids_retry(error, ignoring=refusal)
 
     def is_final(self, error: BaseException) -> bool:
         """Returns whether an automatic retry would only get the same failures again."""
