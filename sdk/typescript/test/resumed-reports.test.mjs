@@ -77,26 +77,54 @@ for (const throws of [false, true]) {
   })
 }
 
-test('a race that has another winner after a resume logs it, and repeats no other line', async (t) => {
-  const app = newApp(t)
-  const child = app.task(newName(), { retryLimit: 0, logFailures: false }, () => assert.fail('bug'))
-  const lost = Promise.withResolvers()
-  const task = app.task(newName(), async (_, job) => {
-    job.log('the step')
-    const later = job.receiveSignal('go')
-    const slow = job.step('slow', () => lost.promise).then(() => (job.log('the step has ended'), 'the step'))
-    // Nothing depends on the call's failure, so the next run receives it after the step's result.
-    job.log(await Promise.race([job.call('child', child.prepare()).catch(() => 'the call'), slow]))
-    lost.resolve()
-    await later
+// The job drops the oldest of 1,001 lines.
+for (const count of [0, 1001]) {
+  test(`a race that has another winner after a resume logs it, and repeats no other line of ${count}`, async (t) => {
+    const app = newApp(t)
+    const filling = Array.from({ length: count }, (_, index) => `line ${index}`)
+    const child = app.task(newName(), { retryLimit: 0, logFailures: false }, () => assert.fail('bug'))
+    const lost = Promise.withResolvers()
+    const task = app.task(newName(), async (_, job) => {
+      for (const line of filling) job.log(line)
+      job.log('the step')
+      const later = job.receiveSignal('go')
+      const slow = job.step('slow', () => lost.promise).then(() => (job.log('the step has ended'), 'the step'))
+      // Nothing depends on the call's failure, so the next run receives it after the step's result.
+      job.log(await Promise.race([job.call('child', child.prepare()).catch(() => 'the call'), slow]))
+      lost.resolve()
+      await later
+    })
+    await work(app)
+    const handle = await task.enqueue()
+    await lost.promise
+    await eventually('it is suspended', async () => (await handle.get()).state === 'created')
+    await handle.sendSignal('go')
+    const lines = [...filling, 'the step', 'the call', 'the step has ended', 'the step']
+    assert.deepEqual(await linesOf(handle), lines.slice(-1000))
   })
-  await work(app)
-  const handle = await task.enqueue()
-  await lost.promise
-  await eventually('it is suspended', async () => (await handle.get()).state === 'created')
-  await handle.sendSignal('go')
-  assert.deepEqual(await linesOf(handle), ['the step', 'the call', 'the step has ended', 'the step'])
-})
+}
+
+for (const kind of ['task', 'workflow']) {
+  test(`a ${kind} logs each failed call once, although no step depends on the last`, async (t) => {
+    const app = newApp(t)
+    const child = app.task(newName(), { retryLimit: 0, logFailures: false }, () => assert.fail('bug'))
+    const parent = app[kind](newName(), async (_, job) => {
+      const call = (name) => job.call(name, child.prepare()).catch(() => job.log('failed'))
+      await Promise.all([
+        call('first').then(() => call('second')),
+        job.receiveSignal('go').then(() => job.log('received'))
+      ])
+    })
+    await work(app)
+    const handle = await parent.enqueue()
+    await eventually('it is suspended after both calls', async () => {
+      const { state, logs } = await handle.get()
+      return state === 'created' && logs?.length === 2
+    })
+    await handle.sendSignal('go')
+    assert.deepEqual(await linesOf(handle), ['failed', 'failed', 'received'])
+  })
+}
 
 test("a step's retry logs again, and the code before it does not", async (t) => {
   const app = newApp(t)

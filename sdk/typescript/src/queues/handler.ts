@@ -15,7 +15,7 @@ import type { Session } from '../worker/session.js'
 import type { Settlement, StepFailure } from '../worker/settlement.js'
 import { HandlerSteps } from '../worker/steps/handler-steps.js'
 import { LeaseJournal } from '../worker/steps/journal.js'
-import { Logbook, readGap, type Gap } from '../worker/steps/logbook.js'
+import { Logbook, readEarlierLog, type EarlierLog } from '../worker/steps/logbook.js'
 import { CallRequests } from './calls/requests.js'
 import type { Calls } from './calls/types.js'
 import { batchOfAttempt, type JobBatch } from './job-batches/handle.js'
@@ -146,14 +146,14 @@ export function jobKind<Data>(
     const openJournal = (workflow?: WorkflowVersion) =>
       new LeaseJournal(session, attempt, (journal) => new CallRequests(session, lease, journal), workflow)
     let steps: HandlerSteps
-    let gap: Gap | undefined
+    let earlierLog: EarlierLog | undefined
     try {
       const undecoded = decodingErrorOf(job)
       if (undecoded) throw undecoded
       const hasJournal = job.stepCount || job.repaired || job.hasInput || job.source?.hasInput
       const stored = hasJournal ? await openJournal().load() : undefined
       if (stored && job.resumed) {
-        gap = await readGap(lease, stored.steps)
+        earlierLog = await readEarlierLog(lease, stored.steps)
         openJournal().throwIfEnded()
       }
       steps = new HandlerSteps(openJournal, stored)
@@ -162,7 +162,7 @@ export function jobKind<Data>(
       return [rejection((await postpone?.(lease, error)) ?? error)]
     }
     const { step, sleepFor, sleepUntil, receiveSignal, call, callAll, race, sleep, waitForSignal } = steps.calls
-    const logbook = job.resumed ? new Logbook(steps, lease, gap) : undefined
+    const logbook = job.resumed ? new Logbook(steps, lease, earlierLog) : undefined
     // A spread is slower.
     const context = withSignal<WorkContext & Steps & Waits & Calls & Emitter>(attempt, {
       step,

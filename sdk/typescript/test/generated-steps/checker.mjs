@@ -13,6 +13,8 @@ export class Checker {
   #stored = new Set()
   #children = new Set()
   #lines = new Set()
+  /** The lines since the last run that has reported from the start. */
+  #linesOfPass = new Set()
   #case
   /** Whether a retry has undone a failure that had led to further calls. Shared names can then mean other sites. */
   #hasForked = false
@@ -63,11 +65,18 @@ export class Checker {
     this.#children.add(site)
   }
 
-  /** A resumed run skips only lines that are in the log, and repeats none that follow an outcome on which a step has depended. */
+  runStarted({ isResumed }) {
+    if (!isResumed) this.#linesOfPass.clear()
+  }
+
+  /** A resumed run skips only lines that are in the log, and repeats none. */
   logged(site, line, { isResumed, isSkipped }) {
     if (isSkipped) assert.ok(isResumed && (this.#lines.has(line) || this.#hasForked), `the line ${line} is lost`)
-    else if (isResumed && !this.#case.deploy && !this.#hasForked)
+    else if (isResumed && !this.#case.deploy && !this.#hasForked) {
       assert.ok(!this.#lines.has(line) || !this.#fixed.some((event) => event.site === site), `${line} is logged again`)
+      assert.ok(!this.#linesOfPass.has(line), `${line} is logged twice`)
+    }
+    this.#linesOfPass.add(line)
     this.#lines.add(line)
   }
 

@@ -110,6 +110,10 @@ export class MemoryServer {
     this.#offer({ name, result, signal_number, signal_time: this.#time() })
   }
 
+  log(text) {
+    this.logs.push({ text, attempt: this.retryCount + 1, time: this.#time() })
+  }
+
   fail(isTerminal) {
     this.#stepWait?.end()
     this.#resumes = false

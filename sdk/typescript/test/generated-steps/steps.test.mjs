@@ -113,9 +113,10 @@ class Run {
     const kind = jobKind(session, (leased, job) => this.#handle(leased, job))
     const attempt = new Attempt(owner, kind, [world.server.fetch(String(number))], world.clock.now(), 'run')
     this.#lease = attempt.leases[0]
+    world.checker.runStarted({ isResumed: this.#lease.job.resumed })
     this.#lease.reporter.log = (text) => {
       this.#lines.push(text)
-      if (this.state !== 'over') world.server.logs.push({ text, attempt: world.server.retryCount + 1 })
+      if (this.state !== 'over') world.server.log(text)
     }
   }
 

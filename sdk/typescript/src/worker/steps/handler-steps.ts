@@ -88,6 +88,10 @@ export class HandlerSteps {
     return this.#parts?.runner.isRetracing ?? this.#stored.steps.some(({ kind }) => kind !== 'signal')
   }
 
+  get hasRunStep(): boolean {
+    return this.#parts?.runner.hasRunStep ?? false
+  }
+
   /** The order of the last outcome that the handler has received. */
   get receivedOrder(): number {
     return this.#parts?.runner.sequence.receivedOrder ?? 0
