@@ -13,7 +13,7 @@ from simulation import Simulation
 from support import WAIT, extend_tasks, failure, finish, unknown_field
 from test_streams import send, shown
 
-from millpond import InvalidReportError, Millpond, SnoozeError, current_job
+from millpond import CallError, InvalidReportError, Millpond, SnoozeError, current_job, current_workflow
 from millpond._context import current_run
 from millpond._streams.buffer import ChunkBuffer
 from millpond._worker.reporter import Reporter
@@ -45,6 +45,34 @@ def test_a_resume_repeats_no_line_but_a_retry_and_a_snooze_do(inline, request, c
         inline_lines = [line.rpartition("log: ")[2] for line in caplog.messages if ": log: " in line]
         lines = inline_lines if inline else handle.get().logs
     assert lines == ["sending 0", "sent 0", "sending 1", "sent 1", *["sent 0", "sent 1"] * 2]
+
+
+@pytest.mark.parametrize("kind", ["task", "workflow"])
+def test_each_failed_call_is_logged_once_although_no_step_depends_on_the_last(local, drain, kind):
+    current = current_job if kind == "task" else current_workflow
+    child = local.task(name="child", retry_limit=0)(lambda: 1 / 0)
+
+    async def call_twice():
+        for name in ("first", "second"):
+            try:
+                await current().acall(name, child.prepare())
+            except CallError:
+                current().log("failed")
+
+    async def receive(name):
+        await current().areceive_signal(name)
+        current().log("received")
+
+    @getattr(local, kind)
+    async def parent():
+        await asyncio.gather(call_twice(), receive("a"), receive("b"))
+
+    handle = parent.enqueue()
+    for name in "ab":
+        drain()
+        handle.send_signal(name)
+    drain()
+    assert (handle.get().state, handle.get().logs) == ("completed", ["failed", "failed", "received", "received"])
 
 
 def test_progress_does_not_go_back_and_a_branch_reports_its_signal_once():

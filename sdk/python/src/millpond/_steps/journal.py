@@ -5,6 +5,7 @@ import itertools
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable
+from datetime import datetime
 from typing import Any
 
 from .._options import parse_duration
@@ -32,6 +33,9 @@ class Journal:
         """Whether the task has received one that no earlier run has stored as received."""
         self.was_suspended = any(not step.get("order") and step["state"] != "cancelled" for step in steps)
         """Whether an earlier run has come as far as a call whose outcome it did not receive."""
+        failures = (step["end_time"] for step in steps if _is_unreceived_failure(step))
+        self.failed_at = min(map(datetime.fromisoformat, failures), default=None)
+        """When the first failure or timeout has occurred that an earlier run may have received without storing that."""
         self._entries = {key_of(step): step for step in steps}
         self._key_generations: list[Wire] = listing.get("key_generations", [])
         has_optional = any(step.get("optional") for step in steps)
@@ -181,6 +185,10 @@ class Journal:
         if "order" in entry:
             return entry["order"] or None
         return 0 if entry["kind"] == "run" or entry["end_time"] <= self._last_unordered_start else None
+
+
+def _is_unreceived_failure(step: Wire) -> bool:
+    return step["state"] in ("failed", "timed_out") and not step.get("order") and not step.get("superseded")
 
 
 def _is_unordered(step: Wire) -> bool:

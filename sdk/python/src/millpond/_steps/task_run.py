@@ -161,7 +161,8 @@ class TaskRun:
         self.steps.gate.check_verdict()
         if attempt.job.get("resumed"):
             journal = self.steps.journal
-            self.logbook.resume(journal, [] if journal.was_suspended else (yield from self._logged_lines()))
+            needs_log = not journal.was_suspended or journal.failed_at
+            self.logbook.resume(journal, (yield from self._logged_lines()) if needs_log else [])
 
     def use_steps(self) -> Steps:
         self.refuse_in_batch_handler("steps, sleeps, signals or calls")
@@ -262,13 +263,13 @@ class TaskRun:
         job: Wire = yield from attempt.persist(lambda: attempt.client.connection.request("GET", path, retry=False))
         return job.get("workflow")
 
-    def _logged_lines(self) -> Operation[list[str]]:
+    def _logged_lines(self) -> Operation[list[Wire]]:
         attempt = self.attempt
         # A repeated line is not worth an attempt.
         with suppress(MillpondError):
             path = f"/jobQueues/{attempt.queue}/jobs/{attempt.id}"
             job = yield from attempt.client.connection.request("GET", path, retry=False)
-            return [line["text"] for line in job.get("logs", []) if line["attempt"] == attempt.retry_count + 1]
+            return [line for line in job.get("logs", []) if line["attempt"] == attempt.retry_count + 1]
         return []
 
     def refuse_in_batch_handler(self, feature: str) -> None:
