@@ -75,6 +75,34 @@ def test_each_failed_call_is_logged_once_although_no_step_depends_on_the_last(lo
     assert (handle.get().state, handle.get().logs) == ("completed", ["failed", "failed", "received", "received"])
 
 
+@pytest.mark.parametrize("line", ["done", "é" * 5000], ids=["short", "truncated"])
+def test_a_new_line_is_kept_although_a_failed_call_has_logged_its_text_before_a_snooze(local, drain, line):
+    child = local.task(name="child", retry_limit=0)(lambda: 1 / 0)
+    snoozes = [SnoozeError(0)]
+
+    async def call():
+        with suppress(CallError):
+            await current_job().acall("child", child.prepare())
+        current_job().log(line)
+        if snoozes:
+            raise snoozes.pop()
+
+    async def receive():
+        await current_job().areceive_signal("go")
+        current_job().log(line)
+
+    @local.task
+    async def parent():
+        await asyncio.gather(call(), receive())
+
+    handle = parent.enqueue()
+    drain()
+    assert len(handle.get().logs) == 2
+    handle.send_signal("go")
+    drain()
+    assert (handle.get().state, len(handle.get().logs)) == ("completed", 3)
+
+
 def test_progress_does_not_go_back_and_a_branch_reports_its_signal_once():
     async def branch(name):
         await current_job().areceive_signal(name)

@@ -126,6 +126,27 @@ for (const kind of ['task', 'workflow']) {
   })
 }
 
+test('a new line is kept, although a failed call has logged its text before a snooze', async (t) => {
+  const app = newApp(t)
+  const child = app.task(newName(), { retryLimit: 0, logFailures: false }, () => assert.fail('bug'))
+  const snoozes = [new SnoozeError({ delayMs: 0 })]
+  const task = app.task(newName(), async (_, job) => {
+    const call = job.call('child', child.prepare()).catch(() => {
+      job.log('done')
+      if (snoozes.length > 0) throw snoozes.pop()
+    })
+    await Promise.all([call, job.receiveSignal('go').then(() => job.log('done'))])
+  })
+  await work(app)
+  const handle = await task.enqueue()
+  await eventually('it is suspended after the snooze', async () => {
+    const { state, logs } = await handle.get()
+    return state === 'created' && logs?.length === 2
+  })
+  await handle.sendSignal('go')
+  assert.deepEqual(await linesOf(handle), ['done', 'done', 'done'])
+})
+
 test("a step's retry logs again, and the code before it does not", async (t) => {
   const app = newApp(t)
   let tries = 0

@@ -69,12 +69,13 @@ export class Checker {
     if (!isResumed) this.#linesOfPass.clear()
   }
 
-  /** A resumed run skips only lines that are in the log, and repeats none. */
+  /** A resumed run skips only lines that are in the log. Only a stop repeats any, and none on which a step has depended. */
   logged(site, line, { isResumed, isSkipped }) {
     if (isSkipped) assert.ok(isResumed && (this.#lines.has(line) || this.#hasForked), `the line ${line} is lost`)
     else if (isResumed && !this.#case.deploy && !this.#hasForked) {
       assert.ok(!this.#lines.has(line) || !this.#fixed.some((event) => event.site === site), `${line} is logged again`)
-      assert.ok(!this.#linesOfPass.has(line), `${line} is logged twice`)
+      const hasStop = this.#case.faults.some(({ type }) => type === 'stop')
+      assert.ok(!this.#linesOfPass.has(line) || hasStop, `${line} is logged twice`)
     }
     this.#linesOfPass.add(line)
     this.#lines.add(line)

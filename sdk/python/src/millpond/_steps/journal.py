@@ -5,7 +5,6 @@ import itertools
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable
-from datetime import datetime
 from typing import Any
 
 from .._options import parse_duration
@@ -29,13 +28,14 @@ class Journal:
         """That of the latest call."""
         self.received_order = 0
         """The greatest order of the outcomes that the task has received."""
+        self.received_end_time: str | None = None
+        """When the server has noted the last of them."""
         self.has_new_outcome = False
         """Whether the task has received one that no earlier run has stored as received."""
         self.was_suspended = any(not step.get("order") and step["state"] != "cancelled" for step in steps)
         """Whether an earlier run has come as far as a call whose outcome it did not receive."""
-        failures = (step["end_time"] for step in steps if _is_unreceived_failure(step))
-        self.failed_at = min(map(datetime.fromisoformat, failures), default=None)
-        """When the first failure or timeout has occurred that an earlier run may have received without storing that."""
+        self.may_have_unsaved_failure = _may_have_unsaved_failure(steps)
+        """Whether an earlier run may have received a failure or a timeout that this one gets as a new outcome."""
         self._entries = {key_of(step): step for step in steps}
         self._key_generations: list[Wire] = listing.get("key_generations", [])
         has_optional = any(step.get("optional") for step in steps)
@@ -84,6 +84,7 @@ class Journal:
 
     def note_received(self, call: Call) -> None:
         self.received_order = max(self.received_order, call.order or 0)
+        self.received_end_time = call.entry.get("end_time")
         self.has_new_outcome |= not call.is_replayed
 
     @property
@@ -187,8 +188,11 @@ class Journal:
         return 0 if entry["kind"] == "run" or entry["end_time"] <= self._last_unordered_start else None
 
 
-def _is_unreceived_failure(step: Wire) -> bool:
-    return step["state"] in ("failed", "timed_out") and not step.get("order") and not step.get("superseded")
+def _may_have_unsaved_failure(steps: list[Wire]) -> bool:
+    """A run that has received one, and was then suspended, has also left the call that it waited for."""
+    unreceived = [step for step in steps if not step.get("order") and step["state"] != "cancelled"]
+    states = (step["state"] for step in unreceived if not step.get("superseded"))
+    return len(unreceived) > 1 and any(state in ("failed", "timed_out") for state in states)
 
 
 def _is_unordered(step: Wire) -> bool:

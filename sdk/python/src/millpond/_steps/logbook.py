@@ -8,6 +8,8 @@ from .._records import Wire
 from .journal import Journal
 
 _HELD_LINES_MAX = 1000
+# The server truncates a line a little later.
+_COMPARED_BYTES = 4000
 
 
 class Logbook:
@@ -16,18 +18,16 @@ class Logbook:
         """Whether the task has reported anything outside its steps."""
         self._report = report
         self._journal: Journal | None = None
-        self._earlier_lines: Counter[object] = Counter()
-        self._reactions: set[object] = set()
-        """The lines since `Journal.failed_at`. This run gets that outcome as a new one."""
+        self._earlier_lines: Counter[bytes] = Counter()
+        self._last_arrivals: dict[bytes, str] = {}
         self._held_lines: deque[object] = deque(maxlen=_HELD_LINES_MAX)
         self._held_after = 0
 
     def resume(self, journal: Journal, earlier_lines: list[Wire]) -> None:
         """Takes the job's log if the journal does not show how far the last run came after its last outcome."""
         self._journal = journal
-        self._earlier_lines.update(line["text"] for line in earlier_lines)
-        if since := journal.failed_at:
-            self._reactions = {line["text"] for line in earlier_lines if datetime.fromisoformat(line["time"]) >= since}
+        self._earlier_lines.update(_key_of(line["text"]) for line in earlier_lines)
+        self._last_arrivals = {_key_of(line["text"]): line["time"] for line in earlier_lines}
 
     def add(self, kind: str, value: object, *, is_in_step: bool) -> None:
         if is_in_step:
@@ -50,13 +50,23 @@ class Logbook:
             return False
         if kind != "log":
             return journal.is_behind and not journal.has_new_outcome
-        if is_logged := self._earlier_lines[value] > 0:
-            self._earlier_lines[value] -= 1
+        key = _key_of(value)
+        if is_logged := self._earlier_lines[key] > 0:
+            self._earlier_lines[key] -= 1
         if journal.has_new_outcome:
-            return is_logged and value in self._reactions
+            return is_logged and self._has_arrived_since(key, journal.received_end_time)
         if journal.is_behind:
             if self._held_after != journal.received_order:
                 self._held_after = journal.received_order
                 self._held_lines.clear()
             self._held_lines.append(value)
         return journal.is_behind or is_logged
+
+    def _has_arrived_since(self, key: bytes, end_time: str | None) -> bool:
+        """A line that arrived before an outcome has ended was no reaction to that."""
+        arrival = datetime.fromisoformat(self._last_arrivals[key])
+        return end_time is not None and arrival >= datetime.fromisoformat(end_time)
+
+
+def _key_of(line: object) -> bytes:
+    return str(line).encode()[:_COMPARED_BYTES]

@@ -161,7 +161,7 @@ class TaskRun:
         self.steps.gate.check_verdict()
         if attempt.job.get("resumed"):
             journal = self.steps.journal
-            needs_log = not journal.was_suspended or journal.failed_at
+            needs_log = not journal.was_suspended or journal.may_have_unsaved_failure
             self.logbook.resume(journal, (yield from self._logged_lines()) if needs_log else [])
 
     def use_steps(self) -> Steps:

@@ -97,6 +97,11 @@ export class HandlerSteps {
     return this.#parts?.runner.sequence.receivedOrder ?? 0
   }
 
+  /** When the server has noted that outcome. */
+  get receivedEndTime(): Date | undefined {
+    return this.#parts?.runner.lastDelivered?.stored?.endTime
+  }
+
   get isSuspended(): boolean {
     return this.#parts?.runner.state.name === 'suspended'
   }

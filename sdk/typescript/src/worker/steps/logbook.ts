@@ -17,26 +17,23 @@ const HELD_LINES_MAX = 1000
 export interface EarlierLog {
   /** The first order that is missing among the stored ones, or `Infinity`. */
   gapOrder: number
-  /** How often the attempt has logged each line, less the times that this run has. */
-  counts: Map<string, number>
+  /** By text: how often the attempt has logged it, less the times that this run has, and when it last arrived. */
+  lines: Map<string, { count: number; time: number }>
   /** How many lines the log has dropped, less those of this run that it lacks. */
   droppedCount: number
-  /** The lines that have arrived since a failure or timeout whose receipt is not saved. */
-  reactions: Set<string>
 }
 
 /** Reads the job's log, if an earlier run can have received an outcome without saving it. */
 export async function readEarlierLog(lease: Lease<ActiveJob>, steps: StoredStep[]): Promise<EarlierLog | undefined> {
   const gapOrder = firstGap(steps)
-  const failedAt = Math.min(...steps.filter(isUnreceivedFailure).map(({ endTime }) => Number(endTime)))
-  if (gapOrder === Infinity && failedAt === Infinity) return undefined
+  if (gapOrder === Infinity && !mayHaveUnsavedFailure(steps)) return undefined
   const job = await lease.requests.read(now() + TRY_TIMEOUT_MS).catch(() => undefined)
   if (!job) return undefined
-  const lines = (job.logs ?? []).filter(({ attempt }) => attempt === lease.job.retryCount + 1)
-  const counts = new Map<string, number>()
-  for (const { text } of lines) counts.set(text, (counts.get(text) ?? 0) + 1)
-  const reactions = new Set(lines.filter(({ time }) => Date.parse(time) >= failedAt).map(({ text }) => text))
-  return { gapOrder, counts, droppedCount: job.logs_dropped_count ?? 0, reactions }
+  const lines: EarlierLog['lines'] = new Map()
+  for (const { attempt, text, time } of job.logs ?? [])
+    if (attempt === lease.job.retryCount + 1)
+      lines.set(text, { count: (lines.get(text)?.count ?? 0) + 1, time: Date.parse(time) })
+  return { gapOrder, lines, droppedCount: job.logs_dropped_count ?? 0 }
 }
 
 /** Returns the first missing order after the last outcome on which a step depends. */
@@ -47,8 +44,10 @@ function firstGap(steps: StoredStep[]): number {
   return order > Math.max(0, ...orders) ? Infinity : order
 }
 
-function isUnreceivedFailure({ state, order, superseded }: StoredStep): boolean {
-  return (state === 'failed' || state === 'timed_out') && !order && !superseded
+/** A run that has received a failure or a timeout, and was then suspended, has also left the call that it waited for. */
+function mayHaveUnsavedFailure(steps: StoredStep[]): boolean {
+  const open = steps.filter(({ order, kind, state }) => !order && kind !== 'signal' && state !== 'cancelled')
+  return open.length > 1 && open.some(({ state, superseded }) => !superseded && ['failed', 'timed_out'].includes(state))
 }
 
 export class Logbook {
@@ -85,14 +84,16 @@ export class Logbook {
   }
 
   #isRepeat(line: string): boolean {
-    const { isRetracing, hasRunStep, receivedOrder } = this.#steps
+    const { isRetracing, hasRunStep, receivedOrder, receivedEndTime } = this.#steps
     const earlier = this.#earlier
     if (!earlier || hasRunStep || typeof line !== 'string') return isRetracing
-    const text = truncated(line)
-    const count = earlier.counts.get(text) ?? 0
-    if (count > 0) earlier.counts.set(text, count - 1)
-    if (!isRetracing) return count > 0 && earlier.reactions.has(text)
-    if (count > 0) return true
+    const logged = earlier.lines.get(truncated(line))
+    if (logged?.count) {
+      logged.count -= 1
+      // A line that arrived before a new outcome has ended was no reaction to that.
+      return isRetracing || logged.time >= Number(receivedEndTime)
+    }
+    if (!isRetracing) return false
     earlier.droppedCount -= 1
     return earlier.droppedCount >= 0 || receivedOrder < earlier.gapOrder
   }

@@ -62,10 +62,10 @@ export class StepRunner {
   readonly deliveredPositions = new Set<number>()
   /** The greatest `position` of a sleep or wait that has ended. */
   lastWaitPosition = -1
+  lastDelivered: Call | undefined
   #state: RunnerState = { name: 'running' }
   /** `threw_replayed`: the handler has passed on a failure that an earlier run stored. */
   #handlerState: 'running' | 'returned' | 'threw' | 'threw_replayed' = 'running'
-  #lastDelivered: Call | undefined
   /** Ends the attempt without waiting for its handler. */
   readonly #leave: () => void
   /** The calls whose function is running, or whose outcome is being stored or delivered. */
@@ -161,7 +161,7 @@ export class StepRunner {
     if (!this.#acceptsCalls) return this.#refuse(call)
     // Where every failure is final, no retry undoes the steps that have reacted to one.
     const { current, position, receivedOrder } = this.sequence
-    call.place(this.rules.holdsFailures ? undefined : current, this.#lastDelivered, position, receivedOrder)
+    call.place(this.rules.holdsFailures ? undefined : current, this.lastDelivered, position, receivedOrder)
     this.unsaved.noteDependent()
     if (kind !== 'run') this.rules.noteFeature?.(unwinds ? 'unwinding_wait' : 'wait')
     try {
@@ -185,7 +185,7 @@ export class StepRunner {
     this.sequence.offer(call, () => {
       onTurn?.()
       call.enter('delivered')
-      this.#lastDelivered = call
+      this.lastDelivered = call
       this.#active.delete(call)
       this.deliveredPositions.add(call.position)
       if ('error' in outcome && outcome.halts) return this.#haltAt(call, outcome.error)
