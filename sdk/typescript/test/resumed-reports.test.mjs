@@ -112,7 +112,7 @@ for (const kind of ['task', 'workflow']) {
       const call = (name) => job.call(name, child.prepare()).catch(() => job.log('failed'))
       await Promise.all([
         call('first').then(() => call('second')),
-        job.receiveSignal('go').then(() => job.log('received'))
+        job.receiveSignal('go').then(() => job.step('log', () => job.log('received')))
       ])
     })
     await work(app)

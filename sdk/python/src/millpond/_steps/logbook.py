@@ -51,10 +51,13 @@ class Logbook:
         if kind != "log":
             return journal.is_behind and not journal.has_new_outcome
         key = _key_of(value)
-        if is_logged := self._earlier_lines[key] > 0:
+        is_logged = self._earlier_lines[key] > 0
+        if is_logged and journal.has_new_outcome:
+            is_logged = self._has_arrived_since(key, journal.received_end_time)
+        if is_logged:
             self._earlier_lines[key] -= 1
         if journal.has_new_outcome:
-            return is_logged and self._has_arrived_since(key, journal.received_end_time)
+            return is_logged
         if journal.is_behind:
             if self._held_after != journal.received_order:
                 self._held_after = journal.received_order

@@ -88,8 +88,8 @@ export class HandlerSteps {
     return this.#parts?.runner.isRetracing ?? this.#stored.steps.some(({ kind }) => kind !== 'signal')
   }
 
-  get hasRunStep(): boolean {
-    return this.#parts?.runner.hasRunStep ?? false
+  get isInStep(): boolean {
+    return Boolean(this.#parts && enclosingStep(this.#parts.runner.journal.job))
   }
 
   /** The order of the last outcome that the handler has received. */

@@ -84,14 +84,14 @@ export class Logbook {
   }
 
   #isRepeat(line: string): boolean {
-    const { isRetracing, hasRunStep, receivedOrder, receivedEndTime } = this.#steps
+    const { isRetracing, receivedOrder, receivedEndTime } = this.#steps
     const earlier = this.#earlier
-    if (!earlier || hasRunStep || typeof line !== 'string') return isRetracing
+    if (!earlier || this.#steps.isInStep || typeof line !== 'string') return isRetracing
     const logged = earlier.lines.get(truncated(line))
-    if (logged?.count) {
+    // A line that arrived before a new outcome has ended was no reaction to that.
+    if (logged?.count && (isRetracing || logged.time >= Number(receivedEndTime))) {
       logged.count -= 1
-      // A line that arrived before a new outcome has ended was no reaction to that.
-      return isRetracing || logged.time >= Number(receivedEndTime)
+      return true
     }
     if (!isRetracing) return false
     earlier.droppedCount -= 1
